@@ -103,18 +103,24 @@ class Members:
         """Restart all copies with another class, which is not active yet."""
         self.members = [member.restarted(machine) for member in self.members]
 
-    def activate(self) -> None:
-        """Make the program of the first copy active. One that needs a trial must pass it."""
+    def activate(self) -> list[str]:
+        """Make the first copy's program active, and return the warnings of its trial, if any."""
         fsm = self.first.fsm
-        trial = None
-        if fsm.rules.needs_trial:
-            assert self.try_activation().faults == []
-            trial = PassedTrial(len(self.log), _EPOCH_NS, len(self.log) + 1)
-        self.apply(fsm.rules.activation(trial))
+        if not fsm.rules.needs_trial:
+            self.apply(fsm.rules.activation())
+            return []
+        result = self.try_activation()
+        assert result.faults == []
+        trial = PassedTrial(len(self.log), _EPOCH_NS, len(self.log) + 1)
+        self.apply(fsm.rules.activation(trial, result.findings))
+        return result.warnings
 
     def try_activation(self) -> TrialResult:
-        """Return what a trial finds on a copy of the first copy."""
-        return try_activation(self.first.restarted().fsm, TrialOrder(len(self.log), _EPOCH_NS))
+        """Return what a trial finds on a copy of the first copy, which has the same tasks."""
+        fsm = self.first.restarted().fsm
+        for signature in getattr(self.first.fsm.cluster, "_signatures", {}).values():
+            fsm.cluster.declare_task(signature)
+        return try_activation(fsm, TrialOrder(len(self.log), _EPOCH_NS))
 
     def replayed(self, machine: type[StateMachine] | None = None) -> Member:
         """Return a new copy that has applied the whole log, perhaps with another class."""

@@ -25,11 +25,13 @@ class Progress(NamedTuple):
         releases: This says which members run which release.
         missing: Each item is a reason why the deployment has not succeeded.
         has_failed: Whether all members run one release, whose trial has failed.
+        warnings: The trial of the active release has given these.
     """
 
     releases: str
     missing: list[str]
     has_failed: bool = False
+    warnings: tuple[str, ...] = ()
 
 
 def judge_progress(overview: Mapping[str, Any]) -> Progress:
@@ -79,7 +81,7 @@ def judge_progress(overview: Mapping[str, Any]) -> Progress:
         missing.append(f"the pause has not ended yet on {', '.join(paused)}")
     elif draining and not missing:
         missing.append(f"the drain has not ended yet on {', '.join(draining)}")
-    return Progress(releases, missing, leader.has_failed_trial)
+    return Progress(releases, missing, leader.has_failed_trial, leader.warnings)
 
 
 def _advise_on_pause(leader: ReleaseReport) -> str:

@@ -288,7 +288,8 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
+        version = self.internals.settings.task_version
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
         return send_task(self.internals.ask, call)
 
     def cancel_task(self, task: Callable[..., Any] | str, /, *, key: str | int | UUID) -> bool:
@@ -457,7 +458,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
+        version = self.internals.settings.task_version
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
         return await send_task_on_loop(self.internals.ask, call)
 
     async def cancel_task(

@@ -92,6 +92,12 @@ class ClientSettings:
             None, key_file, tls, node.path, headers or connections.headers, timeout, node, dial
         )
 
+    @property
+    def task_version(self) -> int | None:
+        """The `version` that the client records in a task. Without a node, it knows none."""
+        typed = None if self.node is None else self.node.process.typed
+        return None if typed is None else typed.fsm.task_version
+
     @hides_variables
     def find_members(self) -> tuple[list[ServerAddress], TLSFiles | None]:
         """Return the addresses of the members, and the files for TLS if they use it.

@@ -685,7 +685,9 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether the task may still run.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        call = build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
+        version = None if self._typed is None else self._typed.fsm.task_version
+        found = self.task.find(task)
+        call = build_enqueue_call(found, args, kwargs, delay, key, priority, expires, version)
         return await send_task_on_loop(self._send_message, call)
 
     async def cancel_task(

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import time
+import warnings
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.queues.declared_tasks import list_tasks
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.backups import snapshot_in
 from rafthttp.state.machine import StateMachine
@@ -29,7 +31,10 @@ def open_backup(machine: type[_S], file: str | os.PathLike[str]) -> _S:
     """Return the state in a backup as a cluster would have it after the release of this class.
 
     It runs the migrations, and makes the checks of their trial. So it tests a release on real data
-    before its deployment. The file stays as it is.
+    before its deployment. The file stays as it is. Each warning of the trial is a `UserWarning`.
+
+    Waiting tasks are checked against their functions, if this process has imported those. In the
+    others, only the classes of the state are checked.
 
     The result is a plain object, as in a unit test: you can read its fields, and call its methods.
 
@@ -56,12 +61,16 @@ def open_backup(machine: type[_S], file: str | os.PathLike[str]) -> _S:
         second = _try(fsm, TrialOrder(order.index, order.time_ns, is_exact=True))
         if differing := find_differing_fields([first, second]):
             raise ReplicaFailedError(f"the trial has failed: {describe_difference(differing)}")
+        for warning in first.warnings:
+            warnings.warn(f"the trial has warned: {warning}", stacklevel=2)
     state = machine()
     vars(state).update(vars(fsm.application))
     return state
 
 
 def _try(fsm: TypedFSM[Any], order: TrialOrder) -> TrialResult:
+    for signature in list_tasks(type(fsm.application)):
+        cast("ClusterState", fsm.cluster).declare_task(signature)
     result = try_activation(fsm, order)
     if result.faults:
         error = ReplicaFailedError(f"the trial has failed: {list_faults(result.faults)}")
@@ -73,6 +82,7 @@ def _try(fsm: TypedFSM[Any], order: TrialOrder) -> TrialResult:
 
 def _restore(machine: type[_S], file: str | os.PathLike[str]) -> TypedFSM[_S]:
     fsm = TypedFSM(machine, ClusterState)
+    cast("ClusterState", fsm.cluster).expect_other_tasks()
     with Path(file).open("rb") as backup, snapshot_in(backup) as source:
         try:
             fsm.restore(source)

@@ -2,7 +2,8 @@
 
 A body is msgpack `[source, args, kwargs, parts]`, with the trees of a `Writer` and their `Parts`. A
 command names classes as its state machine stores them, whichever tasks its release declares. Any
-other caller uses the classes' own names.
+other caller uses the classes' own names. The source may come with the version of the writer
+(`task_versions`).
 
 Each copy writes the body of a command itself, and equal values may give different bytes. So no
 decision and no checksum may depend on such a body, but only on its `Measure`.
@@ -13,8 +14,9 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from enum import Enum
 from functools import cache, cached_property, lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from msgspec.structs import astuple
@@ -24,12 +26,15 @@ from rafthttp.features.queues import calls
 from rafthttp.features.queues.earlier_arguments import EarlierArguments, EarlierTypeError
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
+from rafthttp.features.queues.replaced_enums import EnumReading, restore_unconverted
 from rafthttp.features.queues.retyped_parts import check_noted_types, note_earlier_types
 from rafthttp.features.queues.running import claim_room
+from rafthttp.features.queues.task_versions import add_version, read_version, remove_version
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
+from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.declared import form_of
 from rafthttp.state.values.annotations.types import Types
@@ -62,10 +67,13 @@ _SOURCE_CHECKED: Final = 2
 
 _MSGPACK_ARRAY_OF_FOUR: Final = 0x94
 _COMMAND_HEAD: Final = bytes([_MSGPACK_ARRAY_OF_FOUR, _SOURCE_COMMAND])
-"""Each body that a command has written begins with these bytes."""
+"""Each body that a command has written begins with these bytes, without its version."""
 
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 """`enqueue` takes these keywords itself, so it cannot pass them to a task."""
+
+InspectFor: TypeAlias = Callable[[Mapping[type, type[Enum]]], Inspect]
+"""Returns what looks at the values of a message, given its `EnumReading.namesakes`."""
 
 
 class TaskSignature:
@@ -116,6 +124,7 @@ class TaskSignature:
         is_strict: bool = True,
         fit: Fit | None = None,
         decimals: DecimalSettings | None = None,
+        inspect_for: InspectFor | None = None,
     ) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
@@ -125,14 +134,17 @@ class TaskSignature:
             is_strict: If true, a body of another release is refused if a value would change.
             fit: The state machine's fit knows the earlier names and types of its classes.
             decimals: Without a fit, converters compute with these settings.
+            inspect_for: A trial looks at the values with this, before they are converted.
         """
         method = self.method
         earlier = self._find_earlier(fit, decimals)
+        enums = EnumReading({}, {})
         try:
-            source, trees, kwargs, parts = unpack(body)
+            source, trees, kwargs, parts = unpack(remove_version(body))
             table = state_table if source == _SOURCE_COMMAND else method.table
             if earlier and source != _SOURCE_COMMAND:
-                table, parts = earlier.adapt(table, [trees, kwargs], parts)
+                enums = earlier.choose_enums(table, parts, read_version(body))
+                table, parts = earlier.adapt(table, [trees, kwargs], parts, enums)
             elif earlier:
                 table = earlier.adapt_for_command(table, [trees, kwargs])
             reader = ValueReader(table)
@@ -148,20 +160,27 @@ class TaskSignature:
         method.bound(args, kwargs)  # raises if an argument is missing or unknown
         arguments = method.given(args, kwargs)
         if earlier:
-            earlier.convert(arguments)
+            earlier.convert(arguments, inspect_for and inspect_for(enums.namesakes))
+        if enums.earlier:
+            restore_unconverted(arguments, method.table, enums.earlier)
         check_noted_types(parts, method, self._types, arguments)
         method.write(arguments, method.table, has_limits=source != _SOURCE_CHECKED)
         return astuple(method.bind(**arguments))
 
-    def check_classes_of_state(self, body: bytes, fit: Fit) -> None:
+    def check_classes_of_state(
+        self, body: bytes, fit: Fit, inspect_for: InspectFor | None = None
+    ) -> None:
         """Raise `EarlierTypeError` if a message of any task has an object with an earlier type."""
-        source, trees, kwargs, parts = unpack(body)
+        source, trees, kwargs, parts = unpack(remove_version(body))
         earlier = self._find_earlier(fit)
+        enums = EnumReading({}, {})
         if source == _SOURCE_COMMAND:
             table = earlier.adapt_for_command(fit.table, [trees, kwargs])
         else:
-            table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts)
-        earlier.convert({"values": _read_known(table, [trees, list(kwargs.values())])})
+            enums = earlier.choose_enums(fit.definition.table, parts, read_version(body))
+            table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts, enums)
+        values = _read_known(table, [trees, list(kwargs.values())])
+        earlier.convert({"values": values}, inspect_for and inspect_for(enums.namesakes))
 
     def _find_earlier(
         self, fit: Fit | None, decimals: DecimalSettings | None = None
@@ -193,10 +212,12 @@ def build_enqueue_call(
     key: str | int | UUID | None,
     priority: int,
     expires: Duration | None,
+    version: int | None = None,
 ) -> calls.QueueCall[int]:
-    """Return the call for `enqueue` of a node or a client."""
+    """Return the call for `enqueue` of a node or a client, whose release may have a `version`."""
     queue, signature = _resolve_task(task)
     body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
+    body = add_version(body, version)
     return calls.put(
         queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room(queue)
     )
@@ -256,7 +277,7 @@ def measure_arguments(table: ClassTable, args: Sequence[Any], kwargs: Mapping[st
 
 def is_written_by_command(queue: str, body: bytes) -> bool:
     """Return whether a command has written the body of a message."""
-    return queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)
+    return queue.startswith(QUEUE_PREFIX) and remove_version(body).startswith(_COMMAND_HEAD)
 
 
 def _warn_of_new_attributes(table: ClassTable, task: str, values: list[Any]) -> None:

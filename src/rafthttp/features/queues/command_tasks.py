@@ -15,9 +15,11 @@ from rafthttp.features.queues import records
 from rafthttp.features.queues.arguments import build_command_put, measure_arguments
 from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.operations import Cancel, Put
+from rafthttp.features.queues.task_versions import add_version
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.types import Log
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
+from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import ClassTable
@@ -88,6 +90,8 @@ class CommandTasks:
         is_checked = queues._active_version >= CHECKED_TASKS_SINCE
         is_tolerant = is_checked and class_table.is_tolerant
         put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        if queues._active_version >= TASK_VERSIONS_SINCE:
+            put.body = add_version(put.body, self._application._active_version)
         measure = None
         description: tuple[Any, ...] = (put.queue,)
         if is_checked:

@@ -9,7 +9,9 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator
 from enum import Enum, Flag
-from typing import Any, TypeAlias
+from functools import lru_cache
+from typing import Any, Final, TypeAlias
+from zlib import crc32
 
 from rafthttp.state.values.checksums import Checksums, opened
 from rafthttp.state.values.packing import SCALARS, pack
@@ -20,6 +22,17 @@ Parts: TypeAlias = dict[str, dict[str, str]]
 """This maps each class's name to its used parts. A field that differs from its default maps to "",
 a member of an enum to its value, and an item of a named tuple to its position. A retyped field of
 pydantic maps to its earlier type (`retyped_parts`)."""
+
+ALL_MEMBERS: Final = ""
+"""Under this name, an enum has its `checksum_members`. Earlier readers take it for a member that
+has got another name, and so ignore it."""
+
+
+@lru_cache(maxsize=256)
+def checksum_members(kind: type[Enum]) -> str:
+    """Return what tells an enum from the one that has its name in another release."""
+    members = sorted((name, enum_key(member)) for name, member in kind.__members__.items())
+    return f"{crc32(ascii(members).encode()):x}"
 
 
 def parts_in(trees: list[Any], table: ClassTable) -> Parts:
@@ -47,7 +60,8 @@ def _find_used_parts(
     """Yield the parts that one encoded object of the class `kind` relies on, as name and meaning.
 
     A record yields each field that differs from its default and is not yet `known`. An enum yields
-    its members with their values, and a named tuple its items with their positions.
+    its members with their values, and `ALL_MEMBERS`. A named tuple yields its items with their
+    positions.
     """
     if record := table.records.get(kind):
         defaults = table.defaults[kind]
@@ -59,6 +73,7 @@ def _find_used_parts(
         value = table.rows[kind].build(*tree["v"])
         for member in value if isinstance(value, Flag) else [value]:
             yield str(member.name), enum_key(member)
+        yield ALL_MEMBERS, checksum_members(kind)
     else:
         yield from (
             (name, str(position)) for position, name in enumerate(getattr(kind, "_fields", ()))

@@ -8,6 +8,7 @@ from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
+from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.values.checksums import PartlyCompared
 from rafthttp.state.values.measures import Measure
 
@@ -23,8 +24,8 @@ BUSY_QUEUES_SINCE: Final = 15
 """The version in which neither revoked messages nor replies take the room of live messages."""
 TRACES_SINCE: Final = 16
 """The version that has `operations.PutTraced` and `Message.trace`."""
-ALL_SINCE: Final = TRACES_SINCE
-"""The latest of these versions. From it on, no operation waits for a version."""
+ALL_SINCE: Final = TASK_VERSIONS_SINCE
+"""The latest version that concerns an operation. From it on, no operation waits for a version."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024

@@ -40,11 +40,12 @@ from rafthttp.features.queues.records import Consumer, Figures, Message, Queue
 from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.revocations import Revocations
 from rafthttp.features.queues.ring import Ring
-from rafthttp.features.queues.waiting_tasks import find_unfit_tasks
+from rafthttp.features.queues.waiting_tasks import WaitingTasks
 from rafthttp.raft.errors import QueueFullError
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
 from rafthttp.state.machine import StateMachine, command
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.review import Concern, Review
 from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import ClassTable
 
@@ -133,18 +134,27 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         application._put = CommandTasks(self, application, table)
 
     def declare_task(self, signature: TaskSignature) -> None:
-        """Let `find_faults` check the messages of a task that this process has."""
+        """Let `find_concerns` check the messages of a task that this process has."""
         signatures: dict[str, TaskSignature] = getattr(self, "_signatures", {})
         self._signatures = signatures | {QUEUE_PREFIX + signature.name: signature}
 
-    def find_faults(self, fit: Fit, *, is_brief: bool = False) -> list[str]:
-        """Name the tasks whose messages a release cannot read (`FeatureState.find_faults`)."""
-        message_maps = self._list_message_maps()
-        count_max = _BRIEF_MESSAGES_MAX if is_brief else None
-        messages = (message for one in message_maps for message in islice(one.values(), count_max))
+    def expect_other_tasks(self) -> None:
+        """Let `find_concerns` allow for tasks that the members declare, and this process lacks."""
+        self._may_lack_tasks = True
+
+    def find_concerns(
+        self, fit: Fit, *, is_brief: bool = False, review: Review | None = None
+    ) -> list[Concern]:
+        """Name the tasks whose messages a release cannot read (`FeatureState.find_concerns`)."""
         signatures = getattr(self, "_signatures", {})
-        faults = super().find_faults(fit, is_brief=is_brief)
-        return [*faults, *find_unfit_tasks(messages, signatures, fit)]
+        may_lack_tasks = getattr(self, "_may_lack_tasks", False)
+        tasks = WaitingTasks(signatures, fit, review, may_lack_tasks=may_lack_tasks)
+        for messages in self._list_message_maps():
+            tasks.check(islice(messages.values(), _BRIEF_MESSAGES_MAX if is_brief else None))
+        if review is not None:
+            tasks.check(self.dead_letters.values(), are_dead=True)
+        concerns = super().find_concerns(fit, is_brief=is_brief, review=review)
+        return [*concerns, *tasks.list_concerns()]
 
     def _list_message_maps(self) -> list[dict[int, Message]]:
         """Return the dictionaries of all messages but the dead letters."""

@@ -1,51 +1,126 @@
-"""Find the waiting tasks that a release could not run, for its trial."""
+"""Find the waiting tasks that a release could not run, or might misread, for its trial."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from enum import Enum
+from typing import Any, Final, NamedTuple
 
-from rafthttp.features.queues.arguments import QUEUE_PREFIX, TaskSignature
+from rafthttp.features.queues.arguments import (
+    QUEUE_PREFIX,
+    TaskSignature,
+    is_written_by_command,
+)
 from rafthttp.features.queues.earlier_arguments import EarlierTypeError
 from rafthttp.features.queues.records import Message
+from rafthttp.features.queues.task_versions import read_version
+from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.review import Concern, Origin, Review
+
+_OR_RUN: Final = ". Or first let the earlier release run such messages"
 
 
-def find_unfit_tasks(
-    messages: Iterable[Message], signatures: Mapping[str, TaskSignature], fit: Fit
-) -> Iterator[str]:
-    """Yield a sentence for each task with messages that do not fit. It has none of their values.
+class _Finding(NamedTuple):
+    """What some messages of one task have in common."""
+
+    queue: str
+    concern: Concern
+    is_dead: bool
+
+
+class WaitingTasks:
+    """Reads messages as a release would, and collects what goes wrong.
 
     Args:
-        messages: that wait, are delayed or run.
         signatures: of the tasks that this process declares, by their queues. In the messages of
             any other task, only the classes of the state are checked.
         fit: of the state machine, with the release active.
+        review: of the trial, if this is one.
+        may_lack_tasks: whether the members may declare other tasks. Such a task may read a removed
+            attribute, so that is only a warning.
     """
-    undeclared = TaskSignature("undeclared", _take_anything)
-    counts = Counter[tuple[str, str]]()
-    for message in messages:
-        if not message.queue.startswith(QUEUE_PREFIX):
-            continue
-        signature = signatures.get(message.queue)
+
+    def __init__(
+        self,
+        signatures: Mapping[str, TaskSignature],
+        fit: Fit,
+        review: Review | None,
+        *,
+        may_lack_tasks: bool,
+    ) -> None:
+        self._signatures = signatures
+        self._fit = fit
+        self._review = review
+        self._may_lack_tasks = may_lack_tasks
+        self._undeclared = TaskSignature("undeclared", _take_anything)
+        self._reading_both = TaskSignature("undeclared", _take_anything, is_subscriber=True)
+        self._numbers: dict[_Finding, list[int]] = {}
+
+    def check(self, messages: Iterable[Message], *, are_dead: bool = False) -> None:
+        """Read some messages. Dead letters cause only warnings, as nobody may ever revive them."""
+        for message in messages:
+            if message.queue.startswith(QUEUE_PREFIX):
+                for concern in dict.fromkeys(self._list_concerns(message, is_dead=are_dead)):
+                    is_fault = concern.is_fault and not are_dead
+                    finding = _Finding(message.queue, Concern(concern.text, is_fault), are_dead)
+                    self._numbers.setdefault(finding, []).append(message.number)
+
+    def _list_concerns(self, message: Message, *, is_dead: bool) -> list[Concern]:
+        concerns: list[Concern] = []
+
+        def inspect_for(namesakes: Mapping[type, type[Enum]]) -> Inspect:
+            assert self._review is not None, "only then is it passed"
+            origin = Origin(read_version(message.body), self._may_be_new(message), namesakes)
+            return self._review.inspect_task(origin, concerns)
+
+        fit = self._fit
+        signature = self._signatures.get(message.queue)
+        reviewing = None if self._review is None else inspect_for
         try:
             if signature is None:
-                undeclared.check_classes_of_state(message.body, fit)
+                self._undeclared.check_classes_of_state(message.body, fit, reviewing)
             else:
-                signature.read(message.body, fit.table, fit=fit)
+                signature.read(message.body, fit.table, fit=fit, inspect_for=reviewing)
         except EarlierTypeError as error:
-            counts[message.queue, str(error)] += 1
+            is_fault = signature is not None or not self._may_read_both_shapes(message)
+            concerns.append(Concern(f"{error}{'' if is_dead else _OR_RUN}", is_fault))
         except Exception as error:  # noqa: BLE001 - also of `for_tasks`; the text may have data
-            if signature is not None:
+            if signature is not None and not is_dead:
                 cause = f"the arguments do not fit it ({type(error).__name__}): mark the change"
-                counts[message.queue, cause] += 1
-    for (queue, cause), count in counts.items():
-        waiting = "a message waits" if count == 1 else f"{count:,} messages wait"
-        yield (
-            f"{waiting} for the task {queue.removeprefix(QUEUE_PREFIX)}, and {cause}. Or first let"
-            " the earlier release run such messages"
-        )
+                concerns.append(Concern(cause + _OR_RUN, is_fault=True))
+        return concerns
+
+    def _may_be_new(self, message: Message) -> bool:
+        """Return whether the release that is tried may have written a message."""
+        assert self._review is not None, "the caller has checked it"
+        if (version := read_version(message.body)) is not None:
+            return version >= self._review.version
+        if is_written_by_command(message.queue, message.body):
+            return False
+        paused_at_ms = self._review.paused_at_ns // 10**6
+        return 0 < paused_at_ms <= message.since_ms  # new clients are deployed during the pause
+
+    def _may_read_both_shapes(self, message: Message) -> bool:
+        """Return whether a task that is unknown here could run a message."""
+        if not self._may_lack_tasks:
+            return False
+        try:
+            self._reading_both.check_classes_of_state(message.body, self._fit)
+        except EarlierTypeError:
+            return False
+        return True
+
+    def list_concerns(self) -> Iterator[Concern]:
+        """Yield a sentence for each task and cause. It has none of the messages' values."""
+        for (queue, concern, is_dead), numbers in self._numbers.items():
+            count = len(numbers)
+            noun = "dead letter" if is_dead else "message"
+            waiting = f"a {noun} waits" if count == 1 else f"{count:,} {noun}s wait"
+            example = f"{'' if count == 1 else 'such as '}number {min(numbers)}"
+            task = queue.removeprefix(QUEUE_PREFIX)
+            text = f"{waiting} for the task {task}, and {concern.text} ({example})"
+            yield Concern(text, concern.is_fault)
 
 
 def _take_anything(values: Any) -> None:

@@ -22,11 +22,12 @@ import sys
 import threading
 from contextlib import suppress
 from functools import reduce
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, cast
 
 import msgspec
 
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.queues.declared_tasks import list_tasks
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_process
 from rafthttp.state.encoding.schema import sources_differ
@@ -161,6 +162,8 @@ def main() -> None:
         fsm: TypedFSM[Any] = TypedFSM(machine, ClusterState)
         if fsm.digest != task.digest or sources_differ(fsm.source, task.source):
             raise ImportError("the files have other code than the member")
+        for signature in list_tasks(machine):
+            cast("ClusterState", fsm.cluster).declare_task(signature)
         with snapshot:
             fsm.restore(snapshot)
     except BaseException as error:  # noqa: BLE001 - whatever the application's imports do

@@ -26,6 +26,7 @@ from rafthttp.member.releases.hold_file import has_hold, store_hold
 from rafthttp.member.releases.steps import STEP_SECONDS, StepSender
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
+from rafthttp.state.encoding.schema import warnings_of
 from rafthttp.state.replica.fsm import TypedFSM
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -83,6 +84,7 @@ class ReleaseReport(msgspec.Struct, frozen=True):
         drain_index: The member's copy shows a drain from this log index on. 0 means none.
         drained_at: That drain began at this time, in Unix seconds.
         is_trial_failed: Read this as `has_failed_trial`. It is None up to release 0.10.
+        warnings: The trial of the active release has given these. They have no data of the state.
     """
 
     is_held: bool = False
@@ -101,6 +103,7 @@ class ReleaseReport(msgspec.Struct, frozen=True):
     pause_index: int = 0
     paused_at: float = 0.0
     is_trial_failed: bool | None = None
+    warnings: tuple[str, ...] = ()
     drain_index: int = 0
     drained_at: float = 0.0
 
@@ -181,6 +184,7 @@ class ReleaseHold:
             pause_index=self._fsm.cluster.pause_index,
             paused_at=self._fsm.cluster.paused_at_ns / 1e9,
             is_trial_failed=wait.is_trial_failed,
+            warnings=warnings_of(rules.active),
             drain_index=self._fsm.cluster.drain_index,
             drained_at=self._fsm.cluster.drained_at_ns / 1e9,
         )

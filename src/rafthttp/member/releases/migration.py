@@ -37,7 +37,7 @@ from rafthttp.raft.errors import Outcome, RaftError, describe_error
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Configuration, State
-from rafthttp.state.encoding.schema import PassedTrial
+from rafthttp.state.encoding.schema import NO_FINDINGS, PassedTrial, TrialFindings
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import list_faults
@@ -287,13 +287,13 @@ class Migrator:
         backing_up = asyncio.ensure_future(self._back_up(options))
         is_written = False
         try:
-            await self._try_everywhere(order, options, tried)
+            findings = await self._try_everywhere(order, options, tried)
             backup = await asyncio.shield(backing_up)
             async with self._deciding:
                 for _ in range(_WRITE_ATTEMPTS):
                     await self._prepare_write(tried, check)
                     is_written = True
-                    await self._write(order, tried)
+                    await self._write(order, tried, findings)
                     is_written = fsm.rules is not tried.rules
                     if is_written:
                         break
@@ -309,6 +309,8 @@ class Migrator:
         kept = "" if backup is None else f". The state from before is the backup {backup}"
         seconds = time.monotonic() - began
         _log.info("%s: commands have waited %.1f s for the migration%s", raft.id, seconds, kept)
+        for warning in findings.warnings:
+            _log.warning("%s: the trial of the new release has warned: %s", raft.id, warning)
         await self._backups.keep()
         return backup
 
@@ -321,9 +323,9 @@ class Migrator:
             raise NotMigratedError(str(error), is_passing=True) from None
         self._check_unchanged(tried)
 
-    async def _write(self, order: TrialOrder, tried: _TriedState) -> None:
+    async def _write(self, order: TrialOrder, tried: _TriedState, findings: TrialFindings) -> None:
         trial = PassedTrial(order.index, order.time_ns, self._raft.last_index + 1)
-        activation = tried.rules.activation(trial)
+        activation = tried.rules.activation(trial, findings)
         await self._activator.write_activation(activation, tried.term, _WRITE_SECONDS)
 
     def _note_state(self) -> _TriedState:
@@ -353,7 +355,7 @@ class Migrator:
 
     async def _try_everywhere(
         self, order: TrialOrder, options: MigrationOptions, tried: _TriedState
-    ) -> None:
+    ) -> TrialFindings:
         """Raise `NotMigratedError` unless all trials pass, and get the same values."""
         order = replace(order, checks_state=options.without_trial)  # the leader may then make none
         for is_exact in (False, True):
@@ -365,7 +367,8 @@ class Migrator:
             if differing:
                 raise _failure([describe_difference(differing)], [])
             if differing is not None:
-                return
+                break
+        return results[0].findings if results else NO_FINDINGS  # the leader's comes first
 
     async def _collect_outcomes(
         self, order: TrialOrder, tried: _TriedState

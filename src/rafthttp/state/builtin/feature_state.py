@@ -7,6 +7,7 @@ from typing import ClassVar, Final
 
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.review import Concern, Review
 from rafthttp.state.values.table import ClassTable
 
 CHECKED_TASKS_SINCE: Final = 10
@@ -47,11 +48,13 @@ class FeatureState(StateMachine):
             earlier_version: of `ClusterState`, which was active until this entry.
         """
 
-    def find_faults(self, fit: Fit, *, is_brief: bool = False) -> list[str]:
-        """Say what a release could no longer use, once its trial has activated it.
+    def find_concerns(
+        self, fit: Fit, *, is_brief: bool = False, review: Review | None = None
+    ) -> list[Concern]:
+        """Say what a release could no longer use, or might misread, once it is active.
 
         The sentences have no values of the state. An override calls `super()`. With `is_brief`,
-        it reads only the oldest of many items.
+        it reads only the oldest of many items. A trial has a `review`.
         """
         return []
 

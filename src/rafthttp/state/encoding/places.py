@@ -59,10 +59,15 @@ def lines_to(error: BaseException, function: Callable[..., Any]) -> list[str]:
     last = raising_line(error)
     if lines := application_lines(error):
         return lines if lines[-1:] == last else lines + last
+    return [f"after {line}" for line in defining_line(function)] or last
+
+
+def defining_line(function: Callable[..., Any]) -> list[str]:
+    """Return the line at which an application's function begins; nothing for another callable."""
     plain = inspect.unwrap(function)
-    if not inspect.isfunction(plain) or plain.__module__.partition(".")[0] == _OWN_PACKAGE:
-        return last
-    return [f"after {_describe(plain.__code__, plain.__code__.co_firstlineno)}"]
+    if not inspect.isfunction(plain) or str(plain.__module__).partition(".")[0] == _OWN_PACKAGE:
+        return []
+    return [_describe(plain.__code__, plain.__code__.co_firstlineno)]
 
 
 def _describe(code: CodeType, number: int) -> str:

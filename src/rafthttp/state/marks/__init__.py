@@ -12,6 +12,8 @@
 6. A mark with `convert` converts the state in that activation, after the migrations. All other
    values are converted in one process, and never while a command is applied.
 7. The activation records which removed parts have moved. Such a value is converted or refused.
+8. Only its type shows whether a value is converted. The trial's `review` warns where that may go
+   wrong, and fails where it certainly does. `mark_history` knows the releases of each mark.
 
 `comparison` pairs a program's parts with the active ones, and `fit` judges the result.
 `moves` decides what has moved. `conversions` converts values, and `shapes` does so for calls.

@@ -6,6 +6,7 @@ import copy
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import compress, repeat
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from rafthttp.state.marks.retyping import (
     Converted,
     Retyping,
     ShapeError,
+    call_converter,
     has_identity,
 )
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated, pydantic_config
@@ -36,10 +38,20 @@ class PartConversion:
         parts: all parts of its owner.
         record: of the owner's class, or None if the holders are dictionaries.
         keeps_filled: whether values in the new parts stay, as after a migration or in a broadcast.
+        by_first_rules: see `Retyping`.
+
+    Attributes:
+        retyping: converts one value of the part.
     """
 
     def __init__(
-        self, name: str, parts: Mapping[str, Typed], record: Record | None, *, keeps_filled: bool
+        self,
+        name: str,
+        parts: Mapping[str, Typed],
+        record: Record | None,
+        *,
+        keeps_filled: bool,
+        by_first_rules: bool = False,
     ) -> None:
         self._name = name
         self._part = parts[name]
@@ -53,20 +65,24 @@ class PartConversion:
         elif record is not None and record.takes_setattr:
             self._put = object.__setattr__
         takes_enum_values = record is not None and stores_enum_values(record.kind)
-        self._retyping = Retyping.of(self._part.kind, takes_enum_values=takes_enum_values)
+        retyping_of = partial(
+            Retyping.of, takes_enum_values=takes_enum_values, by_first_rules=by_first_rules
+        )
+        self.retyping = retyping_of(self._part.kind)
         marks = self._part.marks
         targets = (marks.into or ()) if marks.conversion else ()
         self._new_defaults = {target: parts[target].default for target in targets}
-        self._new_types = {
-            target: Retyping.of(parts[target].kind, takes_enum_values=takes_enum_values)
-            for target in targets
-        }
+        self._new_types = {target: retyping_of(parts[target].kind) for target in targets}
+
+    def list_values(self, holders: list[Any]) -> list[Any]:
+        """Return the values that `to_present` would look at."""
+        return self._find_values(holders)[1]
 
     def to_present(self, holders: list[Any], converted: Converted) -> None:
         """Give the part its present type, or move its value. Raise `ShapeError` if it stays old."""
         with_value, values = self._find_values(holders)
         if not self._part.marks.is_removed:
-            self._write(with_value, self._name, self._retyping.all_to_present(values, converted))
+            self._write(with_value, self._name, self.retyping.all_to_present(values, converted))
         elif with_value:
             self._move(with_value, values, converted)
             self._reset(with_value, self._name, self._part.default)
@@ -80,7 +96,7 @@ class PartConversion:
         if not self._part.marks.is_removed:
             with_value, values = self._find_values(holders)
             earlier = [
-                self._retyping.to_earlier(value, converted, converts_overlap=converts_overlap)
+                self.retyping.to_earlier(value, converted, converts_overlap=converts_overlap)
                 for value in values
             ]
             if self._part.default is None:
@@ -105,7 +121,7 @@ class PartConversion:
         for holder, value in zip(holders, values, strict=True):
             if value is None:
                 with suppress(Exception):  # `back` need not be written for None
-                    self._put(holder, self._name, self._retyping.to_earlier(None, converted))
+                    self._put(holder, self._name, self.retyping.to_earlier(None, converted))
 
     def _warn_if_partial(self, holder: Any) -> None:
         """Warn once of a model that sets only some new parts. That is wrong only in an update."""
@@ -156,8 +172,10 @@ class PartConversion:
             self._move(list(compress(holders, is_left)), list(compress(values, is_left)), converted)
             return
         if marks.was is not None:  # an earlier release has changed its type
-            values = self._retyping.all_to_present(values, converted)
+            values = self.retyping.all_to_present(values, converted)
         columns = marks.conversion._by_target(self._convert_all(values, converted))
+        for target, column in columns.items():
+            columns[target] = list(map(self._new_types[target].as_stored, column))
         for (position, target), item in filled.items():
             if item != columns[target][position]:
                 raise ShapeError(f"has a value, and {target} has another: give only one")
@@ -171,12 +189,12 @@ class PartConversion:
         """Call the converter of a removed part, and only once for a shared object."""
         convert = self._part.marks.conversion.convert
         if SCALARS.issuperset(map(type, values)):
-            return list(map(convert, values))
+            return list(map(call_converter, repeat(convert), values))
         results = []
         for value in values:
             key = (id(value), convert)
             if key not in converted or not has_identity(value):
-                converted[key] = (value, convert(value))
+                converted[key] = (value, call_converter(convert, value))
             results.append(converted[key][1])
         return results
 
@@ -192,12 +210,18 @@ class PartConversion:
         if any(item is NO_DEFAULT for item in new.values()):
             raise ShapeError(NO_WAY_BACK)
         value = mark.back(*new.values())
-        if value == self._part.default or mark._split(copy.deepcopy(value)) != new:
+        if value == self._part.default:
+            raise ShapeError(NO_WAY_BACK)
+        value = self.retyping.as_stored(value)
+        if self._as_stored(mark._split(copy.deepcopy(value))) != self._as_stored(new):
             raise ShapeError(NO_WAY_BACK)
         self._give([holder], self._name, [value])
         if not self._keeps_filled:
             for target, default in defaults.items():
                 self._reset([holder], target, default)
+
+    def _as_stored(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: self._new_types[name].as_stored(value) for name, value in values.items()}
 
     def _move_given_defaults(
         self, holders: list[Any], sources: set[str], targets: set[str]

@@ -1,20 +1,23 @@
 """`Retyping`: converts one value as the marks `Was(convert=...)` in its annotation say.
 
-A value's own type tells whether it is converted already, so a second pass changes nothing.
+A value's own type tells whether it is converted already, so a second pass changes nothing. That
+misreads a value with both types or with neither, for which the trial has a `review`.
 """
 
 from __future__ import annotations
 
 import copy
 from collections import defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
 from functools import partial
 from itertools import repeat
+from operator import is_
 from typing import Any, Final, TypeAlias
 
 from rafthttp.interpreter.frozen_time import real_class
+from rafthttp.state.encoding.places import application_lines, defining_line
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.admission import INEXACT_TYPES
 from rafthttp.state.values.annotations.kinds import (
@@ -44,6 +47,31 @@ class ShapeError(TypeError):
     """A value cannot get the shape that its reader expects. The text has no data."""
 
 
+class ConverterError(ShapeError):
+    """A converter has raised the cause of this error, or its result lacks the new type.
+
+    Attributes:
+        argument: what the converter has got.
+        place: the part that has this value, once that is known.
+    """
+
+    def __init__(self, text: str, argument: Any) -> None:
+        super().__init__(text)
+        self.argument = argument
+        self.place: Any = None
+
+
+def call_converter(convert: Callable[[Any], Any], argument: Any) -> Any:
+    """Return a converter's result, or raise `ConverterError`. Its text follows a part's name."""
+    try:
+        return convert(argument)
+    except (MemoryError, KeyboardInterrupt):  # they say nothing about the converter
+        raise
+    except BaseException as error:
+        lines = ", ".join(application_lines(error))
+        raise ConverterError(f"raised {type(error).__name__} {lines}".rstrip(), argument) from error
+
+
 class Retyping:
     """Converts the values of one annotation, or of one parameter or alternative in it.
 
@@ -51,9 +79,17 @@ class Retyping:
         present: the type that is declared.
         earlier: the same, with the types that its marks name. Without a mark, it is `present`.
         takes_enum_values: whether the value of an enum's member stands for the member.
+        by_first_rules: whether it replays an activation from before `EXACT_CONVERSIONS_SINCE`.
     """
 
-    def __init__(self, present: Kind, earlier: Kind, *, takes_enum_values: bool = False) -> None:
+    def __init__(
+        self,
+        present: Kind,
+        earlier: Kind,
+        *,
+        takes_enum_values: bool = False,
+        by_first_rules: bool = False,
+    ) -> None:
         self._mark: Was | None = None
         self._is_mark_deleted = earlier is present
         if earlier.conversion is not None:
@@ -67,10 +103,16 @@ class Retyping:
         self._earlier_classes = _plain_classes(earlier) - self._present_classes
         if takes_enum_values and any(issubclass(one, Enum) for one in self._present_classes):
             self._earlier_classes = set()
+        self._enums_by_value: set[type] = set()
+        """In place of a member of these enums, a result gets its value."""
+        if not by_first_rules:
+            self._earlier_classes -= _literal_classes(present)
+            if takes_enum_values:
+                self._enums_by_value = {*find_enums(present), *find_enums(earlier)}
         self._inner: list[Retyping] = []
         if self._mark is None and earlier.has_conversion():
             self._inner = [
-                Retyping(*pair, takes_enum_values=takes_enum_values)
+                Retyping(*pair, takes_enum_values=takes_enum_values, by_first_rules=by_first_rules)
                 for pair in zip(present.parts, earlier.parts, strict=True)
             ]
         self._functions: Any = (
@@ -78,11 +120,51 @@ class Retyping:
         )
 
     @classmethod
-    def of(cls, kind: Kind, *, takes_enum_values: bool = False) -> Retyping:
+    def of(
+        cls, kind: Kind, *, takes_enum_values: bool = False, by_first_rules: bool = False
+    ) -> Retyping:
         """Return what converts a part with this annotation, which may have lost its mark."""
         present = present_kind(kind)
         earlier = kind.earlier if changes_type(kind) else present
-        return cls(present, earlier, takes_enum_values=takes_enum_values)
+        return cls(
+            present, earlier, takes_enum_values=takes_enum_values, by_first_rules=by_first_rules
+        )
+
+    @property
+    def mark(self) -> Was | None:
+        """The mark with `convert` that stands on this very type, and not on its items."""
+        return self._mark
+
+    @property
+    def kinds(self) -> tuple[Kind, Kind]:
+        """The earlier and the declared type."""
+        return self._earlier, self._present
+
+    def find_marked(self, values: list[Any]) -> Iterator[tuple[Retyping, list[Any]]]:
+        """Yield each type in this one that has a `mark`, with what some values have there."""
+        if self._mark is not None:
+            yield self, values
+            return
+        columns: dict[Retyping, list[Any]] = {inner: [] for inner in self._inner}
+        for value in values if self._inner else ():
+            if isinstance(self._present, UnionKind):
+                alternatives = (inner for inner in self._inner if inner._accepts(value))
+                marked = (inner for inner in self._inner if inner._functions)
+                pairs: Iterable[Any] = [(next(alternatives, None) or next(marked), value)]
+            elif self._present.accepts(value):
+                pairs = _pair_items(self._present, self._inner, value)
+            else:
+                continue
+            for inner, item in pairs:
+                columns[inner].append(item)
+        for inner, items in columns.items():
+            yield from inner.find_marked(items)
+
+    def _accepts(self, value: Any) -> bool:
+        """Return whether a value has one of the two types, whatever its marked items are."""
+        if self._inner:
+            return self._earlier.accepts(value) or self._present.accepts(value)
+        return any(self.has_type(kind, value, is_exact=False) for kind in self.kinds)
 
     def is_present(self, value: Any) -> bool:
         """Return whether a value has the declared type."""
@@ -97,17 +179,17 @@ class Retyping:
                 not inner._is_changed or inner.is_present(item)
                 for inner, item in _pair_items(self._present, self._inner, value)
             )
-        return self._has_type(self._present, value, is_exact=True)
+        return self.has_type(self._present, value, is_exact=True)
 
     def is_earlier(self, value: Any) -> bool:
         """Return whether a value has the earlier type, and lacks the declared one."""
-        return self._has_type(self._earlier, value, is_exact=False) and not self.is_present(value)
+        return self.has_type(self._earlier, value, is_exact=False) and not self.is_present(value)
 
     def find_misfits(self, values: list[Any]) -> list[Any]:
         """Return the values that lack the declared type. An `int` may stand for a `float`."""
         if self._present_classes.issuperset(map(type, values)):
             return []
-        return [one for one in values if not self._has_type(self._present, one, is_exact=False)]
+        return [one for one in values if not self.has_type(self._present, one, is_exact=False)]
 
     @property
     def _is_changed(self) -> bool:
@@ -117,19 +199,19 @@ class Retyping:
         """Do the same as `to_present` for many values, and faster if all are plain and earlier."""
         if self._mark is None or not self._earlier_classes.issuperset(map(type, values)):
             return [self.to_present(value, converted) for value in values]
-        return list(map(self._checked, map(self._mark.convert, values)))
+        return list(map(self.convert, values))
 
     def to_present(self, value: Any, converted: Converted) -> Any:
         """Return a value in the declared type, or raise `ShapeError`."""
         if type(value) in self._earlier_classes and self._mark is not None:
-            return self._checked(self._mark.convert(value))
+            return self.convert(value)
         if self.is_present(value) and not (self._inner and isinstance(value, defaultdict)):
             return value
         key = (id(value), self._functions)
         if key in converted:
             return converted[key][1]
         if self._mark is not None:
-            result = self._checked(self._mark.convert(value))
+            result = self.convert(value)
         elif not self._inner:
             raise ShapeError(NO_CONVERT)
         elif isinstance(self._present, UnionKind):
@@ -155,7 +237,7 @@ class Retyping:
         """
         if converts_overlap and self._mark is not None and self._mark.back is not None:
             is_listed = _lists_values(self._present) or _lists_values(self._earlier)
-            if is_listed and self._has_type(self._present, value, is_exact=True):
+            if is_listed and self.has_type(self._present, value, is_exact=True):
                 return self._listed_to_earlier(self._mark, value)
         to_earlier = partial(
             Retyping.to_earlier, converted=converted, converts_overlap=converts_overlap
@@ -166,10 +248,10 @@ class Retyping:
         if key in converted:
             return converted[key][1]
         if self._mark is not None and self._mark.back is not None:
-            result = self._mark.back(value)
-            if not self._has_type(self._earlier, result, is_exact=False):
+            result = self.as_stored(self._mark.back(value))
+            if not self.has_type(self._earlier, result, is_exact=False):
                 raise ShapeError(f"has a back= that returns a {type(result).__name__}")
-            if self.to_present(copy.deepcopy(result), {}) != value:
+            if self.to_present(copy.deepcopy(result), {}) != self.as_stored(value):
                 raise ShapeError(NO_WAY_BACK)
         elif not self._inner:
             raise ShapeError(NO_BACK)
@@ -191,7 +273,7 @@ class Retyping:
         if not self._has_both_types(value):
             return self._call_back(mark, value)
         try:
-            is_unchanged = self._as_held(mark.convert(copy.deepcopy(value))) == value
+            is_unchanged = self.as_stored(mark.convert(copy.deepcopy(value))) == value
         except Exception:  # noqa: BLE001 - a converter need not take a value of the new type
             is_unchanged = _lists_values(self._earlier)
         if not is_unchanged:
@@ -201,16 +283,12 @@ class Retyping:
 
     def _call_back(self, mark: Was, value: Any) -> Any:
         assert mark.back is not None, "the caller has checked it"
-        result = self._as_held(mark.back(value))
-        if not self._has_type(self._earlier, result, is_exact=False):
+        result = self.as_stored(mark.back(value))
+        if not self.has_type(self._earlier, result, is_exact=False):
             raise ShapeError(f"has a back= that returns a {type(result).__name__}")
-        if self._as_held(mark.convert(copy.deepcopy(result))) != value:
+        if self.as_stored(mark.convert(copy.deepcopy(result))) != value:
             raise ShapeError(NO_WAY_BACK)
         return result
-
-    def _as_held(self, value: Any) -> Any:
-        """Return a function's result as its holder would have it."""
-        return value.value if self._takes_enum_values and isinstance(value, Enum) else value
 
     def _has_both_types(self, value: Any) -> bool:
         """Return whether a value of the declared type needs no way back, as None often does."""
@@ -218,7 +296,7 @@ class Retyping:
             return value is None
         if type(value) in self._present_classes:
             return type(value) in _plain_classes(self._earlier)
-        return not self._inner and self._has_type(self._earlier, value, is_exact=True)
+        return not self._inner and self.has_type(self._earlier, value, is_exact=True)
 
     def _convert_factory(self, container: Any) -> None:
         """Let a `defaultdict(int)` make its missing items in the new type, too."""
@@ -231,24 +309,40 @@ class Retyping:
                 raise ShapeError("is a defaultdict that needs another factory: use a @migration")
             container.default_factory = type(new_empty)
 
-    def _checked(self, result: Any) -> Any:
+    def convert(self, value: Any) -> Any:
+        """Return what the converter of the `mark` makes of any value, or raise `ConverterError`."""
+        assert self._mark is not None, "the caller has checked it"
+        result = call_converter(self._mark.convert, value)
         if type(result) in self._present_classes or self.is_present(result):
-            return result
-        raise ShapeError(f"has a convert= whose {type(result).__name__} lacks the new type")
+            return self.as_stored(result) if self._enums_by_value else result
+        line = "".join(f", in {one}" for one in defining_line(self._mark.convert))
+        text = f"has a convert= whose {type(result).__name__} lacks the new type{line}"
+        raise ConverterError(text, value)
+
+    def as_stored(self, value: Any) -> Any:
+        """Return a value as pydantic would hold it, which under `use_enum_values` has no member."""
+        if type(value) in self._enums_by_value:
+            return value.value
+        if not self._enums_by_value or not isinstance(value, dict | list | tuple | deque):
+            return value
+        keys, items = library.keys_and_items(value)
+        given = [*(keys or ()), *items]
+        stored = list(map(self.as_stored, given))
+        return value if all(map(is_, given, stored)) else _with_items(value, stored)
 
     def _find_alternative(self, value: Any) -> Retyping:
         for inner in self._inner:
-            if inner._functions and self._has_type(inner._earlier, value, is_exact=False):
+            if inner._functions and self.has_type(inner._earlier, value, is_exact=False):
                 return inner
         for inner in self._inner:  # a migration has converted some items
             if inner._inner and inner._present.accepts(value):
                 return inner
         raise ShapeError(NO_CONVERT)
 
-    def _has_type(self, kind: Kind, value: Any, *, is_exact: bool) -> bool:
+    def has_type(self, kind: Kind, value: Any, *, is_exact: bool) -> bool:
         """Check a type. With `is_exact`, no `int` is a `float`, and no `datetime` a `date`."""
         if isinstance(kind, UnionKind | LimitedKind):
-            return any(self._has_type(part, value, is_exact=is_exact) for part in kind.parts)
+            return any(self.has_type(part, value, is_exact=is_exact) for part in kind.parts)
         if (kind.annotation, real_class(type(value))) in INEXACT_TYPES:
             return not is_exact
         if isinstance(kind, ClassKind):
@@ -257,7 +351,7 @@ class Retyping:
             return False
         if isinstance(kind, ListKind | MapKind | TupleKind):
             pairs = _pair_items(kind, list(kind.parts), value)
-            return all(self._has_type(*pair, is_exact=is_exact) for pair in pairs)
+            return all(self.has_type(*pair, is_exact=is_exact) for pair in pairs)
         return True
 
     def _has_class(self, kind: ClassKind, value: Any) -> bool:
@@ -272,7 +366,7 @@ class Retyping:
         else:
             return True
         return all(
-            name in kind.fields and self._has_type(kind.fields[name], item, is_exact=False)
+            name in kind.fields and self.has_type(kind.fields[name], item, is_exact=False)
             for name, item in parts.items()
         )
 
@@ -292,12 +386,30 @@ def _plain_classes(kind: Kind) -> set[type]:
     return leaves | {one for one in classes if issubclass(one, Enum)}
 
 
+def is_listing(kind: Kind) -> bool:
+    """Return whether a type is a `Literal` or an enum."""
+    is_enum = isinstance(kind, ClassKind) and issubclass(kind.kind, Enum)
+    return is_enum or isinstance(kind, LiteralKind)
+
+
 def _lists_values(kind: Kind) -> bool:
     """Return whether a `Literal` or an enum is among the alternatives of a type."""
-    return any(
-        isinstance(one, LiteralKind) or (isinstance(one, ClassKind) and issubclass(one.kind, Enum))
-        for one in flattened([kind])
-    )
+    return any(map(is_listing, flattened([kind])))
+
+
+def _literal_classes(kind: Kind) -> set[type]:
+    """Return the classes of the values that a type's literals list."""
+    literals = [one for one in flattened([kind]) if isinstance(one, LiteralKind)]
+    return {type(value) for literal in literals for value in literal.values}
+
+
+def find_enums(kind: Kind) -> Iterator[type[Enum]]:
+    """Yield the enums that a type or its containers name, apart from those in a `Literal`."""
+    if isinstance(kind, ClassKind) and issubclass(kind.kind, Enum):
+        yield kind.kind
+    elif not isinstance(kind, LiteralKind):
+        for part in kind.parts:
+            yield from find_enums(part)
 
 
 def _pair_items(kind: Kind, parameters: list[Any], container: Any) -> Iterable[tuple[Any, Any]]:

@@ -106,7 +106,9 @@ class EarlierParts:
             if not (has_converter and names_default(part.typed)):
                 self._replace_untouched(part, default)
             if has_converter:
-                conversions = self._fit.conversions({part.owner: [part.name]})
+                conversions = self._fit.conversions(
+                    {part.owner: [part.name]}, by_first_rules=self._after.converts_by_first_rules
+                )
                 convert_state(self._after.machine, conversions, trial, around)
             if not self._are_converted(part, self._find(part)):
                 raise MigrationFailedError(

@@ -81,6 +81,7 @@ class Rules:
         marked_calls: by name, the active commands that marks concern.
         shapes: converts arguments and results, if any part was or would be moved or retyped.
         has_earlier_dumps: whether `EARLIER_DUMPS_SINCE` or a later `ClusterState` is active.
+        converts_by_first_rules: whether one from before `EXACT_CONVERSIONS_SINCE` is.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -101,6 +102,7 @@ class Rules:
         self.marked_calls: dict[str, MarkedCall] = {}
         self.shapes: Shapes | None = None
         self.has_earlier_dumps = False
+        self.converts_by_first_rules = False
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""

@@ -210,7 +210,8 @@ def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
     fit = fsm.rules.of[fsm.application._prefix].fit
     if fit is None or fit.needs_trial or not (fit.by_class(fit.retyped) or fit.by_class(fit.moved)):
         return []
-    return fsm.cluster.find_faults(fit, is_brief=is_brief)
+    concerns = fsm.cluster.find_concerns(fit, is_brief=is_brief)
+    return [concern.text for concern in concerns if concern.is_fault]
 
 
 def list_warnings(rules: ActiveRules) -> list[str]:

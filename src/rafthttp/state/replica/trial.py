@@ -14,12 +14,12 @@ from zlib import crc32
 import msgspec
 
 from rafthttp.interpreter.set_order import SetReversal
-from rafthttp.raft.errors import describe_error
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.encoding.schema import PassedTrial
+from rafthttp.state.encoding.schema import NO_FINDINGS, PassedTrial, TrialFindings
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.moves import find_forgotten_converters
 from rafthttp.state.marks.retyped import RetypedParts, only
+from rafthttp.state.marks.review import Review
 from rafthttp.state.replica.capture import FieldError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.migration import MigrationFailedError
@@ -63,6 +63,7 @@ class TrialResult(msgspec.Struct, frozen=True):
         checksums: of each field's values. They are slow, so a large state has none unless ordered.
         activation_seconds: the activation itself has taken this long.
         has_reversed_sets: whether a migration has seen a set in its reverse order.
+        findings: of the `Review`, if the order was to check the state.
     """
 
     faults: list[str] = []
@@ -71,6 +72,12 @@ class TrialResult(msgspec.Struct, frozen=True):
     checksums: dict[str, int] | None = None
     activation_seconds: float = 0.0
     has_reversed_sets: bool = False
+    findings: TrialFindings = NO_FINDINGS
+
+    @property
+    def warnings(self) -> list[str]:
+        """The warnings among the `findings`."""
+        return list(self.findings.warnings)
 
 
 def try_activation(
@@ -87,6 +94,10 @@ def try_activation(
     # Without a pause, the start only warns, because earlier programs rely on that.
     if before is not None and fsm.is_paused and (forgotten := find_forgotten_converters(before)):
         return TrialResult(forgotten)
+    review = None
+    if before is not None and order.checks_state:
+        review = Review(before, fsm.cluster.paused_at_ns)
+        review.check_state(vars(fsm.application))
     index = max(order.index, fsm.history.index) + 1
     activation = fsm.rules.activation(PassedTrial(order.index, order.time_ns, index))
     fsm.replay = None
@@ -98,8 +109,8 @@ def try_activation(
     try:
         fsm.apply(Log(index, 0, LogType.COMMAND, activation, appended_at_ns=order.time_ns))
     except MigrationFailedError as error:
-        cause = error.__cause__
-        return TrialResult([error.summary], [] if cause is None else [describe_error(cause)])
+        causes = [] if review is None else review.list_faults()  # a skipped key may equal another
+        return TrialResult([*causes, error.summary], [error.details] if error.details else [])
     seconds = time.monotonic() - began
     on_activated()
     rules = fsm.rules.of[prefix]
@@ -107,14 +118,20 @@ def try_activation(
     faults: list[str] = []
     if order.checks_state:
         faults += _find_misfits(before, rules.fit, vars(rules.machine))
-        faults += fsm.cluster.find_faults(rules.fit)
+    findings = NO_FINDINGS
+    if review is not None:
+        review.concerns += fsm.cluster.find_concerns(rules.fit, review=review)
+        review.check_marks()
+        faults += review.list_faults()
+        findings = review.conclude()
     try:
         bytes_checksums, size_bytes = _write_fields(rules, reads_back=order.checks_state)
     except FieldError as error:
         return TrialResult([*faults, error.summary], [str(error)])
     is_exact = order.is_exact or size_bytes <= _SMALL_BYTES_MAX
     checksums = _take_checksums(rules) if is_exact and not faults else None
-    return TrialResult(faults, [], bytes_checksums, checksums, seconds, reversal.has_reversed)
+    has_reversed = reversal.has_reversed
+    return TrialResult(faults, [], bytes_checksums, checksums, seconds, has_reversed, findings)
 
 
 def _find_misfits(before: Fit | None, after: Fit, values: dict[str, Any]) -> Iterator[str]:

@@ -1,0 +1,175 @@
+"""`ReplacedEnums`: finds out which enum the writer of a message has meant by a name.
+
+A release that replaces `Status` keeps the earlier enum as `OldStatus`, and gives the name to the
+new one. Outside a command, a writer calls a class by its own name. So `Status` in a message may be
+either, and its `Parts` must tell.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Mapping
+from enum import Enum
+from typing import Any, NamedTuple
+
+from rafthttp.features.queues.parts import ALL_MEMBERS, Parts, checksum_members
+from rafthttp.state.encoding.part_places import Place
+from rafthttp.state.marks.mark_history import MarkHistory
+from rafthttp.state.marks.retyping import find_enums
+from rafthttp.state.values.annotations.descriptions import Typed
+from rafthttp.state.values.annotations.kinds import changes_type, present_kind
+from rafthttp.state.values.library import Value
+from rafthttp.state.values.packing import RefusedError, UnreadableError, walk_dictionaries
+from rafthttp.state.values.reader import ValueReader
+from rafthttp.state.values.table import ClassTable, enum_key
+from rafthttp.state.values.writer import Writer
+
+
+class _Replacement(NamedTuple):
+    """An earlier enum that a mark names.
+
+    Attributes:
+        successors: the enums that its part has now, or the parts that take over its value.
+        version: of the release that has brought the mark, or 0 if that is not known.
+    """
+
+    earlier: type[Enum]
+    successors: frozenset[type[Enum]]
+    version: int
+
+
+class EnumReading(NamedTuple):
+    """How to read the enums of one message.
+
+    Attributes:
+        earlier: for each name by which its writer has meant an earlier enum, that enum.
+        namesakes: for each enum that it is read with although an earlier one fits, too, that one.
+    """
+
+    earlier: dict[str, type[Enum]]
+    namesakes: dict[type, type[Enum]]
+
+
+class ReplacedEnums:
+    """Knows the enums that the marks of a task replace. It is false if there are none.
+
+    Args:
+        all_parts: of the task and of each class that it may get, by their holders.
+        history: of the state machine's marks, if format 2 is active.
+    """
+
+    def __init__(
+        self, all_parts: Mapping[Any, Mapping[str, Typed]], history: MarkHistory | None
+    ) -> None:
+        self._replacements: list[_Replacement] = []
+        for holder, parts in all_parts.items():
+            for name, part in parts.items():
+                earlier_enums, successors = _compare_enums(part, parts)
+                change = None
+                if earlier_enums and history is not None:
+                    change = history.find_change(Place(holder, name), part.marks)
+                version = 0 if change is None else change.version
+                self._replacements += [
+                    _Replacement(earlier, successors, version) for earlier in earlier_enums
+                ]
+
+    def __bool__(self) -> bool:
+        return bool(self._replacements)
+
+    def choose(self, table: ClassTable, parts: Parts, version: int | None) -> EnumReading:
+        """Decide for each name in a message. `version` is that of its writer, if it is known."""
+        reading = EnumReading({}, {})
+        for name, used in parts.items() if self._replacements else ():
+            named: Any = table.classes.get(name)
+            fitting = [
+                one
+                for one in self._replacements
+                if one.earlier in table.rows and one.earlier is not named
+                if named in one.successors or (named is None and ALL_MEMBERS in used)
+                if _rate_fit(one.earlier, used)
+            ]
+            if not fitting:
+                continue
+            best = max(fitting, key=lambda one: _rate_fit(one.earlier, used))
+            rating = _rate_fit(best.earlier, used)
+            own_rating = 0 if named is None else _rate_fit(named, used)
+            is_dated = version is not None and best.version != 0
+            if rating > own_rating or (rating == own_rating and _is_before(version, best.version)):
+                reading.earlier[name] = best.earlier
+            elif rating == own_rating and not is_dated:
+                reading.namesakes[named] = best.earlier
+        return reading
+
+
+def _is_before(version: int | None, mark_version: int) -> bool:
+    return version is not None and version < mark_version
+
+
+def _compare_enums(
+    part: Typed, siblings: Mapping[str, Typed]
+) -> tuple[list[type[Enum]], frozenset[type[Enum]]]:
+    """Return the enums that the marks of a part replace, and those that take their place."""
+    present = [present_kind(part.kind)]
+    earlier = [part.kind.earlier] if changes_type(part.kind) else []
+    if part.marks.is_removed:
+        earlier += present
+        targets = part.marks.into or ()
+        present = [present_kind(siblings[name].kind) for name in targets if name in siblings]
+    successors = frozenset(enum for kind in present for enum in find_enums(kind))
+    replaced = [enum for kind in earlier for enum in find_enums(kind) if enum not in successors]
+    return replaced, successors
+
+
+def _rate_fit(kind: type[Enum], used: Mapping[str, str]) -> int:
+    """Return 2 if the writer had this very enum, 1 if it has the used members, and else 0.
+
+    The enum of a writer may lack members that a later release has added.
+    """
+    if used.get(ALL_MEMBERS) == checksum_members(kind):
+        return 2
+    members = kind.__members__
+    return all(
+        name in members and enum_key(members[name]) == key
+        for name, key in used.items()
+        if name != ALL_MEMBERS
+    )
+
+
+def restore_unconverted(
+    arguments: dict[str, Any], table: ClassTable, earlier: Mapping[str, type[Enum]]
+) -> None:
+    """Give the present enum to the earlier members that no mark has converted, in place.
+
+    Raises:
+        TypeError: the present enum lacks such a member, or has changed it.
+    """
+    reading = copy.copy(table)
+    reading.rows = dict(table.rows)
+    names = set()
+    for name, kind in earlier.items():
+        if name in table.classes:
+            row: Any = table.rows[kind]
+            build = _build_namesake(row.build, table.rows[table.classes[name]])
+            reading.rows[kind] = Value(table.names[kind], row.parts, build)
+            names.add(table.names[kind])
+    try:
+        trees = Writer(table).tree(list(arguments.values()))
+    except RefusedError:  # the check of the arguments converts such a value, or names it
+        return
+    if any(tree.get("") in names for tree in walk_dictionaries(trees)):
+        try:
+            values = ValueReader(reading).value(trees)
+        except UnreadableError as error:
+            raise TypeError(f"the message cannot be read: {error}") from error
+        arguments.update(zip(list(arguments), values, strict=True))
+
+
+def _build_namesake(build_earlier: Callable[..., Any], present: Any) -> Callable[..., Any]:
+    def build(*stored: Any) -> Any:
+        member = build_earlier(*stored)
+        namesake = present.build(*stored)
+        if type(namesake).__members__.get(member.name, namesake) is not namesake:
+            raise LookupError(f"this program has changed {type(namesake).__name__}.{member.name}")
+        return namesake
+
+    return build

@@ -1,0 +1,99 @@
+"""Find where a value is in the state, so that a developer can look at what a converter refused."""
+
+from __future__ import annotations
+
+import reprlib
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from rafthttp.state.encoding.part_places import Place
+from rafthttp.state.values import library
+from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.table import ClassTable
+
+
+class ValuePath(NamedTuple):
+    """The way from a field to a value, as in `orders['ann'][0].price`.
+
+    Attributes:
+        whole: has the keys of dictionaries, which are data of the state.
+        without_keys: has `[…]` in their place.
+    """
+
+    whole: str
+    without_keys: str
+
+
+class _Step(NamedTuple):
+    """A value that the search has reached.
+
+    Attributes:
+        form: of its part of the path, with `{}` for the label.
+        is_key: whether the label is a dictionary's key.
+        is_in_place: whether the value is in the part that the search is for.
+    """
+
+    value: Any
+    parent: _Step | None
+    form: str
+    label: Any
+    is_key: bool
+    is_in_place: bool
+
+
+def find_path(
+    table: ClassTable, fields: Mapping[str, Any], place: Place, wanted: Any
+) -> ValuePath | None:
+    """Return a shortest path to a value in a place, or None if no field leads there."""
+    is_field = isinstance(place.holder, str)
+    waiting = deque(
+        _Step(value, None, "{}", name, False, is_field and name == place.name)
+        for name, value in fields.items()
+    )
+    seen: set[tuple[int, bool]] = set()
+    while waiting:
+        step = waiting.popleft()
+        if step.is_in_place and step.value is wanted:
+            return _spell(step)
+        visit = (id(step.value), step.is_in_place)
+        if type(step.value) not in SCALARS and visit not in seen:
+            seen.add(visit)
+            waiting += _list_children(table, step, place)
+    return None
+
+
+def _list_children(table: ClassTable, step: _Step, place: Place) -> Iterator[_Step]:
+    value = step.value
+    attributes = None
+    if (record := table.record_of(type(value))) is not None:
+        attributes = record.attributes(value, has_given=False)
+    elif isinstance(value, tuple) and hasattr(value, "_fields"):
+        attributes = dict(zip(value._fields, value, strict=True))
+    if attributes is not None:
+        is_holder = place.holder in type(value).__mro__
+        for name, item in attributes.items():
+            is_in_place = step.is_in_place or (is_holder and name == place.name)
+            yield _Step(item, step, ".{}", name, False, is_in_place)
+    elif isinstance(value, dict):
+        is_holder = isinstance(place.holder, type) and issubclass(place.holder, dict)
+        keys, items = library.keys_and_items(value)
+        for key, item in zip(keys or (), items, strict=True):
+            is_part = is_holder and type(key) is str and key == place.name
+            yield _Step(item, step, "[{}]", key, not is_part, step.is_in_place or is_part)
+            yield _Step(key, step, "[{}]", key, True, step.is_in_place)
+    elif isinstance(value, list | tuple | deque):
+        for position, item in enumerate(value):
+            yield _Step(item, step, "[{}]", position, False, step.is_in_place)
+
+
+def _spell(last: _Step) -> ValuePath:
+    whole = ""
+    without_keys = ""
+    step: _Step | None = last
+    while step is not None:
+        label = reprlib.repr(step.label) if step.form == "[{}]" else step.label
+        whole = step.form.format(label) + whole
+        without_keys = step.form.format("…" if step.is_key else label) + without_keys
+        step = step.parent
+    return ValuePath(whole, without_keys)

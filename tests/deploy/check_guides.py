@@ -92,6 +92,17 @@ def application(environ, start_response):
     start_response("204 No Content", [])
     return []
 """
+RAISE_VERSION = r"sed -i 's/^class Seats.*/&\n    version = oldest = 2/'"
+SEATS = """
+from rafthttp import Node, StateMachine
+
+
+class Seats(StateMachine):
+    taken: dict[str, str]
+
+
+node = Node(Seats)
+"""
 SEND_TASKS = (
     """python -c 'from tasks import tick; [tick.apply_async(queue="later") for _ in range(30)]'"""
 )
@@ -392,6 +403,16 @@ class TestApplication:
         replace_secret(host, "rafthttp", "rafthttp-worker")
         self.assert_works(host)
 
+    def test_a_pause_ends_with_the_release_that_a_restart_brings(self, host):
+        with_variables = block(SYSTEMD, "export RAFTHTTP_URL")
+        host.follow(with_variables, block(SYSTEMD, "release pause"))
+        host.run(f"! {CURL} -X POST {URL}/seats/A2?user=bob")
+        host.run(f"{RAISE_VERSION} {APP}/app.py")
+        host.follow(with_variables, block(SYSTEMD, "until rafthttp status"))
+        assert "Active: release 2" in host.follow(block(SYSTEMD, "release wait"))
+        self.assert_works(host)
+        host.run(f"{CURL} -X POST {URL}/seats/A2?user=bob")
+
 
 SEATS_BEHIND_NGINX = f"{CURL} --cacert /etc/nginx/tls/ca.crt https://10.0.0.1/seats"
 
@@ -528,3 +549,22 @@ class TestCompose:
         wait_until_ready(host, "http://127.0.0.1:8102")
         assert host.run("docker stop pod > /dev/null\ndocker wait pod") == "0"
         host.run("docker rm --volumes pod")
+
+    def test_a_member_with_an_application_takes_a_release_in_a_pause(self, host):
+        """It comes last, because it leaves the project with another member."""
+        host.append("/seats/seats.py", SEATS)
+        host.append("/seats/Dockerfile", "FROM shop\nCOPY seats.py /app/\n")
+        script = f"""
+            tail -n 2 deploy/kubernetes/Dockerfile >> /seats/Dockerfile
+            docker build --tag shop:1 /seats
+            {RAISE_VERSION} /seats/seats.py
+            docker build --tag shop:2 /seats
+            docker compose down --volumes
+            sed -i -e '/^    build:/,+2c\\    image: ${{APP_IMAGE}}' \\
+                -e 's/rafthttp, member,/& "seats:node",/' deploy/celery/compose.yaml
+            export APP_IMAGE=shop:1
+            docker compose up --detach --wait
+            {commands_of(block(COMPOSE, "release pause"))}
+        """
+        assert "Active: release 2" in run_in_project(host, script)
+        assert_tasks_run_in_container(host)

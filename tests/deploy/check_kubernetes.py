@@ -38,6 +38,7 @@ MANIFEST = "deploy/celery/kubernetes.yaml"
 KEY_VALUE_MANIFEST = "deploy/kubernetes/cluster.yaml"
 GUNICORN_MANIFEST = "deploy/gunicorn/kubernetes.yaml"
 SERVICE_URL = "rafthttp://rafthttp:8101"
+EUROS = {"name": "HAS_EUROS", "value": "1"}
 PREVIOUS_VERSION = f"{NUMBERS[RELEASES[-1]]}.0"
 
 
@@ -132,6 +133,25 @@ def lose_all_volumes_but_that_of_member_1(cluster, members):
     """)
     cluster.wait_until(lambda: len(members.uids() - old_pods) == 2, "two new pods")
     cluster.wait_until(lambda: not members.ready(), "the loss of the quorum")
+
+
+def till_command():
+    """Return the guide's command for an application that reads at its boot, for `till.py`."""
+    return yaml.safe_load(replace(block(CHART, '--port, "8000"'), '"app:', '"till:'))["command"]
+
+
+def ask_till(cluster, pod, method, path):
+    """Return the answer of a pod's web server, which may open its port after the pod is ready."""
+    url = f"http://{pod}.rafthttp-members:8000"
+    probe = f"kubectl exec load -c sender -- python fetch.py GET {url}/boot"
+    cluster.wait_until(lambda: cluster.attempt(probe).returncode == 0, f"the boot of {pod}")
+    return fetch(cluster, method, url + path)
+
+
+def assert_booted_with_euros(cluster, members):
+    for pod in members.names(3):
+        assert ask_till(cluster, pod, "GET", "/boot") == "4.5"
+    assert ask_till(cluster, "rafthttp-0", "POST", "/sales") == "sold"
 
 
 def test_the_load_notices_a_lost_task(start):
@@ -291,6 +311,17 @@ class TestChart:
         upgrade(cluster)
         assert not members.uids() & old_pods
         assert fetch(cluster, "POST", "http://rafthttp:8101/orders") == "2"
+        load.assert_nothing_lost()
+
+    def test_deploy_with_a_pause(self, start):
+        cluster = start()
+        set_values(cluster, command=till_command(), image=APPLICATION_IMAGE)
+        members = install(cluster)
+        load = start_load(cluster)
+        ask_till(cluster, "rafthttp-0", "POST", "/sales")
+        set_values(cluster, env=[EUROS])
+        assert "Active: release 2" in follow(cluster, block(CHART, "release pause"))
+        assert_booted_with_euros(cluster, members)
         load.assert_nothing_lost()
 
 
@@ -474,6 +505,22 @@ class TestManifests:
             follow(cluster, block(MANIFESTS, "release wait"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
+        load.assert_nothing_lost()
+
+    def test_deploy_with_a_pause(self, start):
+        cluster = start()
+        objects = list(yaml.safe_load_all((ROOT / MANIFEST).read_text()))
+        (stateful_set,) = (one for one in objects if one["kind"] == "StatefulSet")
+        (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+        container.update(command=till_command(), image=APPLICATION_IMAGE)
+        cluster.write(MANIFEST, yaml.safe_dump_all(objects))
+        members = install_manifest(cluster)
+        load = start_load(cluster)
+        ask_till(cluster, "rafthttp-0", "POST", "/sales")
+        container["env"].append(EUROS)
+        cluster.write(MANIFEST, yaml.safe_dump_all(objects))
+        assert "Active: release 2" in follow(cluster, block(MANIFESTS, "release pause"))
+        assert_booted_with_euros(cluster, members)
         load.assert_nothing_lost()
 
     def test_apply_the_manifest_for_gunicorn_over_the_previous_one(self, start):

@@ -1,16 +1,24 @@
 """Real web servers take a change of type through a pause, by `rafthttp reload`."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
 from harness.hosts import FASTAPI, Hosts, gunicorn, supervised, uvicorn
 from harness.hosts.load import PUT, Load
+from harness.pages import block
 from harness.servers.error_ids import details, fields
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
+
+MIGRATION = "docs/how-to/operating/deploy-a-migration.md"
+CHART = "docs/how-to/operating/kubernetes.md"
+COMPOSE = "docs/how-to/operating/compose.md"
+SYSTEMD = "docs/how-to/operating/systemd.md"
 
 ASGI = supervised(gunicorn(app=FASTAPI, workers=2))
 UVICORN = supervised(uvicorn("--timeout-worker-healthcheck", "120", workers=2))
@@ -62,6 +70,13 @@ async def lifespan(_app):
 
 app = node.mount(FastAPI(lifespan=lifespan))
 """
+CLIENT = """\
+import sys
+from rafthttp import Client
+from shared import Ledger
+
+client = Client(f"rafthttp://{sys.argv[1]}")
+"""
 BLOCKED_BOOT = 'import threading; print("the boot is blocked"); threading.Event().wait()\n'
 
 
@@ -95,6 +110,12 @@ def release(host, step):
 def pause(host):
     """Pauses as an operator does, who repeats the command after an election."""
     wait_until(lambda: release(host, "pause").returncode == 0, "the pause")
+
+
+def follow(host, console, step):
+    """Runs the `rafthttp release STEP` of a guide's block for a host, and returns the process."""
+    (command,) = re.findall(rf"rafthttp release {step}(?: --drain)?", console)
+    return host.run("-m", *command.split(), "--url", host.address)
 
 
 def reload(host):
@@ -176,6 +197,75 @@ def test_a_lifespan_that_reads_says_that_it_needs_a_restart_and_gets_euros_then(
         assert "boots with [450]" not in host.output()
         host.call("sell", "0.25")
         assert sold(host) == ["4.5", "0.25"]
+
+
+@pytest.mark.parametrize(
+    "server", [uvicorn(workers=1), gunicorn(app=FASTAPI, workers=2)], ids=["uvicorn", "gunicorn"]
+)
+def test_hosts_whose_boot_waits_for_the_state_restart_one_by_one(tmp_path, server):
+    """These are the steps for systemd and Kubernetes, which go by `status` and by readiness."""
+    with Hosts(tmp_path, supervised(server, listens=True), starts=False, is_patient=True) as hosts:
+        for host in hosts:
+            prepare(host)
+            read_at_boot(host)
+        hosts.start()
+        first, _, last = hosts
+        for host in hosts:
+            host.wait_for_workers()
+        first.call("sell", 450)
+        console = block(SYSTEMD, "release pause")
+        wait_until(lambda: follow(first, console, "pause").returncode == 0, "the pause")
+
+        def is_member_ready(host):
+            return host.request("GET", "/raft/readyz", port=host.port).status == 200
+
+        def is_healthy():
+            return first.run("-m", "rafthttp", "status", "--url", first.address).returncode == 0
+
+        for host in hosts:
+            assert sold(last) == ["450"]
+            host.stop()
+            boots = host.output().count("Waiting for application startup")
+            edit_to_euros(host)
+            waiting = block(MIGRATION, "read_at_boot") + "\n@asynccontextmanager"
+            host.edit(
+                "fastapi_app.py", "(await node.read()).prices", "(await read_at_boot()).prices"
+            )
+            host.edit("fastapi_app.py", "@asynccontextmanager", waiting)
+            host.start()
+            host.wait_for_output("Waiting for application startup", boots + 1)
+            wait_until(partial(is_member_ready, host), "the member is ready")
+            wait_until(is_healthy, "`rafthttp status` succeeds")
+
+        done = follow(first, block(CHART, "release pause"), "wait")
+        assert done.returncode == 0, done.stderr
+        for host in hosts:
+            host.wait_for_output("boots with [Decimal('4.5')]")
+            host.wait_for_workers()
+        last.call("sell", "0.25")
+        assert [sold(host) for host in hosts] == [["4.5", "0.25"]] * 3
+
+
+def test_a_client_reads_at_its_boot_after_the_steps_for_compose(tmp_path):
+    console = block(COMPOSE, "release pause")
+    member_alone = supervised(None, listens=True)
+    with Hosts(tmp_path, member_alone, size=1, starts=False, is_patient=True) as (host,):
+        prepare(host)
+        host.start()
+        host.wait_ready()
+        sale = host.run("-c", CLIENT + "client.call(Ledger.sell, 450)", host.address)
+        assert sale.returncode == 0, sale.stderr
+
+        paused = follow(host, console, "pause")
+        assert paused.returncode == 0, paused.stderr
+        host.stop()
+        edit_to_euros(host)
+        host.start()
+        done = follow(host, console, "wait")
+
+        assert "Active: release 2 (" in done.stdout, done.stderr
+        booted = host.run("-c", CLIENT + "print(client.call(Ledger.sold))", host.address)
+        assert booted.stdout == "['4.5']\n", booted.stderr
 
 
 def test_a_single_host_rolls_back_after_a_failed_trial(tmp_path):

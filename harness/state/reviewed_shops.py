@@ -77,25 +77,25 @@ class Deployment:
 
     def try_release(self, kind, *, oldest=None, mixin=_Nothing):
         """Return the result of the next release's trial. By default, it needs a pause."""
-        fsm = self.members.first.restarted(self._make_next(kind, oldest, mixin)).fsm
+        fsm = self.members.first.restarted(self.make_next(kind, oldest, mixin)).fsm
         fsm.cluster.declare_task(make_task(kind))
         return try_activation(fsm, TrialOrder(len(self.members.log), 0))
 
     def release(self, kind):
         """Activate the next release, and return the warnings of its trial."""
         self._task = make_task(kind)
-        self.members.deploy(self._make_next(kind, None, _Nothing))
+        self.members.deploy(self.make_next(kind))
         self.members.first.fsm.cluster.declare_task(self._task)
         return self.members.activate()
 
-    def read_tasks(self, kind=None):
-        """Return what the waiting tasks get under the active release, or with an annotation."""
+    def read_tasks(self):
+        """Return what the waiting tasks get under the active release."""
         rules = self.members.first.fsm.rules.of[""]
-        task = self._task if kind is None else make_task(kind)
         bodies = [message.body for _, message in sorted(self._list_waiting().items())]
-        return [task.read(body, rules.table, fit=rules.fit)[0] for body in bodies]
+        return [self._task.read(body, rules.table, fit=rules.fit)[0] for body in bodies]
 
-    def _make_next(self, kind, oldest, mixin):
+    def make_next(self, kind, oldest=None, mixin=_Nothing):
+        """Return the class of the next release."""
         number = self.state.version + 1
         return _make_shop(kind, number, oldest or number, mixin)
 

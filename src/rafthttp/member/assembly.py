@@ -67,6 +67,7 @@ from rafthttp.state.replica.stored_log import (
     list_warnings,
     refuse_format_0,
     warn_of_half_a_pause,
+    warn_of_task_marks,
 )
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -511,7 +512,9 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
         _log.warning("%s: %s", raft.id, warning)
     if has_others and (warning := warn_of_half_a_pause(rules, is_paused=typed.fsm.is_paused)):
         _log.warning("%s: %s", raft.id, warning)
-    for fault in find_stranded(typed.fsm, is_brief=True) + list_warnings(rules):
+    of_tasks = find_stranded(typed.fsm, is_brief=True)
+    of_tasks += warn_of_task_marks(typed.fsm, is_brief=True)
+    for fault in of_tasks + list_warnings(rules):
         _log.warning("%s: %s", raft.id, fault)
 
 

@@ -15,7 +15,7 @@ from rafthttp.state.backups import snapshot_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import list_faults
-from rafthttp.state.replica.stored_log import find_stranded
+from rafthttp.state.replica.stored_log import find_stranded, warn_of_task_marks
 from rafthttp.state.replica.trial import (
     TrialOrder,
     TrialResult,
@@ -53,24 +53,28 @@ def open_backup(machine: type[_S], file: str | os.PathLike[str]) -> _S:
     fsm = _restore(machine, file)
     if stranded := find_stranded(fsm, is_brief=False):
         raise ReplicaFailedError(list_faults(stranded))
+    for signature in list_tasks(machine):
+        cast("ClusterState", fsm.cluster).declare_task(signature)
+    found = warn_of_task_marks(fsm, is_brief=False)
     if fsm.rules.needs_trial:
         order = TrialOrder(fsm.history.index, time.time_ns(), is_exact=True, reverses_sets=True)
         first = _try(fsm, order)
         del fsm  # two copies of a large state may not fit into memory
         fsm = _restore(machine, file)
-        second = _try(fsm, TrialOrder(order.index, order.time_ns, is_exact=True))
+        second = _try(
+            fsm, TrialOrder(order.index, order.time_ns, is_exact=True, checks_state=False)
+        )
         if differing := find_differing_fields([first, second]):
             raise ReplicaFailedError(f"the trial has failed: {describe_difference(differing)}")
-        for warning in first.warnings:
-            warnings.warn(f"the trial has warned: {warning}", stacklevel=2)
+        found = first.warnings
+    for warning in found:
+        warnings.warn(f"this release may misread values: {warning}", stacklevel=2)
     state = machine()
     vars(state).update(vars(fsm.application))
     return state
 
 
 def _try(fsm: TypedFSM[Any], order: TrialOrder) -> TrialResult:
-    for signature in list_tasks(type(fsm.application)):
-        cast("ClusterState", fsm.cluster).declare_task(signature)
     result = try_activation(fsm, order)
     if result.faults:
         error = ReplicaFailedError(f"the trial has failed: {list_faults(result.faults)}")

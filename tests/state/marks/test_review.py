@@ -2,17 +2,19 @@
 
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
-from enum import IntEnum
+from enum import Enum, IntEnum
 from typing import Annotated, Literal
 
 import pydantic
 import pytest
 
 from harness.state.converted_shops import ORDER_MAKERS, to_euros
-from harness.state.reviewed_shops import Deployment
+from harness.state.reviewed_shops import Deployment, make_task
 from rafthttp import Removed, Was, migration
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.state.encoding.schema import warnings_of
+from rafthttp.state.replica.stored_log import warn_of_task_marks
 
 OldPlan = Literal["silver", "gold"]
 UPGRADED = {"silver": "gold", "gold": "platinum"}
@@ -219,7 +221,7 @@ def test_cents_that_have_waited_through_two_changes_fail_the_trial(writer, in_cl
 
     (fault,) = shop.try_release(kind(InMoney)).faults
 
-    assert f"{'Order.price' if in_class else 'value'} has a value that lacks the type" in fault
+    assert f"{'Order.price' if in_class else 'value'} has a value that may be from before" in fault
     assert BOTH_TYPES in fault
 
 
@@ -304,6 +306,87 @@ def test_a_dead_letter_causes_a_warning_in_place_of_the_fault():
 
     assert result.faults == []
     assert mentions(result.warnings, "a dead letter waits for the task bill", BOTH_TYPES)
+
+
+def test_a_member_that_had_another_meaning_two_releases_ago_is_warned_of():
+    first = Enum("Plan", {"SILVER": "silver", "GOLD": "gold"})
+    second = Enum("Plan", {"GOLD": "gold", "PLATINUM": "platinum"})
+    shop = Deployment(first)
+    shop.enqueue(first.GOLD)
+    shop.release(Annotated[second, Was(first, convert=lambda old: second(UPGRADED[old.value]))])
+
+    result = shop.try_release(Annotated[bytes, Was(second, convert=lambda old: old.name.encode())])
+
+    assert mentions(result.warnings, "the task bill, and value has a value", BOTH_TYPES)
+
+
+def test_a_member_that_the_release_cannot_read_is_explained_by_the_earlier_change():
+    first = Enum("Plan", {"SILVER": "silver", "GOLD": "gold"})
+    second = Enum("Plan", {"GOLD": "gold", "PLATINUM": "platinum"})
+    shop = Deployment(first)
+    shop.enqueue(first.SILVER)
+    shop.release(Annotated[second, Was(first, convert=lambda old: second(UPGRADED[old.value]))])
+
+    result = shop.try_release(Annotated[bytes, Was(second, convert=lambda old: old.name.encode())])
+
+    assert mentions(result.faults, "an earlier change of Shop.send().value or", BOTH_TYPES)
+
+
+def test_a_none_that_an_earlier_converter_has_replaced_is_warned_of():
+    shop = Deployment(int | None)
+    shop.enqueue(None)
+    shop.release(Annotated[Decimal, Was(int | None, convert=lambda cents: to_euros(cents or 0))])
+
+    result = shop.try_release(Annotated[str, Was(Decimal, convert=str)])
+
+    assert mentions(result.warnings, "the task bill", BOTH_TYPES)
+
+
+@pytest.mark.parametrize(
+    "members", [{"LOW": 1, "HIGH": 2, "TOP": 3}, {"LOW": 1, "HIGH": 2}], ids=["more", "the same"]
+)
+def test_an_enum_that_keeps_all_members_cannot_give_them_other_meanings(members):
+    first = IntEnum("Level", {"LOW": 1, "HIGH": 2})
+    old_level = IntEnum("OldLevel", {"LOW": 1, "HIGH": 2})
+    level = IntEnum("Level", members)
+    shifting = Annotated[level, Was(old_level, convert=lambda old: level(old % len(level) + 1))]
+    shop = Deployment(first)
+    assert mentions(shop.try_release(shifting).warnings, "Shop.values", "can have a value")
+
+    shop.store(first.HIGH)
+
+    assert mentions(shop.try_release(shifting).faults, "Shop.values has a stored value", NEW_NAME)
+    shop.members.deploy(shop.make_next(Annotated[level, Was(old_level, convert=level)]))
+    assert not shop.members.first.fsm.rules.needs_trial
+
+
+@pytest.mark.parametrize(
+    ("old", "value", "new", "advice"),
+    [(int, 450, InMoney, BOTH_TYPES), (OldPlan, "gold", Plan, NEW_NAME)],
+    ids=["neither type", "both types"],
+)
+def test_without_a_trial_the_start_warns_of_the_marks_of_a_task(old, value, new, advice):
+    shop = Deployment(old)
+    shop.enqueue(value, "view")
+    fsm = shop.members.first.fsm
+    fsm.cluster.declare_task(make_task(old))
+    assert warn_of_task_marks(fsm, is_brief=True) == []
+
+    fsm.cluster.declare_task(make_task(new))
+
+    assert mentions(warn_of_task_marks(fsm, is_brief=True), "the task bill", advice)
+
+
+def test_a_subscriber_warns_once_of_cents_from_two_releases_ago(caplog):
+    read_value = build_value_reader(InMoney)
+    read_value(write_broadcast(Decimal(5)))
+    assert caplog.messages == []
+
+    for _ in range(2):
+        read_value(write_broadcast(450))
+
+    (warning,) = caplog.messages
+    assert warning.startswith("value has a value in a broadcast that lacks the type in its mark")
 
 
 def test_the_activation_keeps_the_warnings_until_the_next_one():

@@ -59,7 +59,7 @@ class Seats(StateMachine):
 @pytest.fixture(autouse=True)
 def children(monkeypatch):
     """The ids of the forked processes. `COUNT` bookings are a large state."""
-    monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 100_000)
+    monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 150_000)
     # The snapshot after the first activation may come so late that it forks, too.
     monkeypatch.setattr(SnapshotTimes, "_has_new_rules", lambda _: False)
     started, start = [], child_process._start

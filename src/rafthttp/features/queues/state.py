@@ -149,10 +149,11 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         signatures = getattr(self, "_signatures", {})
         may_lack_tasks = getattr(self, "_may_lack_tasks", False)
         tasks = WaitingTasks(signatures, fit, review, may_lack_tasks=may_lack_tasks)
+        count_max = _BRIEF_MESSAGES_MAX if is_brief else None
         for messages in self._list_message_maps():
-            tasks.check(islice(messages.values(), _BRIEF_MESSAGES_MAX if is_brief else None))
+            tasks.check(islice(messages.values(), count_max))
         if review is not None:
-            tasks.check(self.dead_letters.values(), are_dead=True)
+            tasks.check(islice(self.dead_letters.values(), count_max), are_dead=True)
         concerns = super().find_concerns(fit, is_brief=is_brief, review=review)
         return [*concerns, *tasks.list_concerns()]
 

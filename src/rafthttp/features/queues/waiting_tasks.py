@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from rafthttp.features.queues.arguments import (
     QUEUE_PREFIX,
     TaskSignature,
+    collect_types,
     is_written_by_command,
 )
 from rafthttp.features.queues.earlier_arguments import EarlierTypeError
@@ -36,7 +37,7 @@ class WaitingTasks:
         signatures: of the tasks that this process declares, by their queues. In the messages of
             any other task, only the classes of the state are checked.
         fit: of the state machine, with the release active.
-        review: of the trial, if this is one.
+        review: looks for values that may be misread.
         may_lack_tasks: whether the members may declare other tasks. Such a task may read a removed
             attribute, so that is only a warning.
     """
@@ -55,28 +56,42 @@ class WaitingTasks:
         self._may_lack_tasks = may_lack_tasks
         self._undeclared = TaskSignature("undeclared", _take_anything)
         self._reading_both = TaskSignature("undeclared", _take_anything, is_subscriber=True)
+        self._reviewed_queues: set[str] | None = None
+        """Without a trial, a review is only for the tasks that have converters of their own."""
+        if review is not None and not review.is_trial:
+            self._reviewed_queues = {
+                queue for queue, signature in signatures.items() if _has_converters(signature, fit)
+            }
         self._numbers: dict[_Finding, list[int]] = {}
 
     def check(self, messages: Iterable[Message], *, are_dead: bool = False) -> None:
         """Read some messages. Dead letters cause only warnings, as nobody may ever revive them."""
         for message in messages:
-            if message.queue.startswith(QUEUE_PREFIX):
+            if self._is_checked(message.queue):
                 for concern in dict.fromkeys(self._list_concerns(message, is_dead=are_dead)):
                     is_fault = concern.is_fault and not are_dead
                     finding = _Finding(message.queue, Concern(concern.text, is_fault), are_dead)
                     self._numbers.setdefault(finding, []).append(message.number)
 
+    def _is_checked(self, queue: str) -> bool:
+        if self._reviewed_queues is not None:
+            return queue in self._reviewed_queues
+        return queue.startswith(QUEUE_PREFIX)
+
     def _list_concerns(self, message: Message, *, is_dead: bool) -> list[Concern]:
         concerns: list[Concern] = []
+        version = read_version(message.body)
 
         def inspect_for(namesakes: Mapping[type, type[Enum]]) -> Inspect:
             assert self._review is not None, "only then is it passed"
-            origin = Origin(read_version(message.body), self._may_be_new(message), namesakes)
+            is_command = is_written_by_command(message.queue, message.body)
+            origin = Origin(version, is_command, self._may_be_new(message), namesakes)
             return self._review.inspect_task(origin, concerns)
 
         fit = self._fit
         signature = self._signatures.get(message.queue)
-        reviewing = None if self._review is None else inspect_for
+        review = self._review
+        reviewing = None if review is None else inspect_for
         try:
             if signature is None:
                 self._undeclared.check_classes_of_state(message.body, fit, reviewing)
@@ -86,9 +101,12 @@ class WaitingTasks:
             is_fault = signature is not None or not self._may_read_both_shapes(message)
             concerns.append(Concern(f"{error}{'' if is_dead else _OR_RUN}", is_fault))
         except Exception as error:  # noqa: BLE001 - also of `for_tasks`; the text may have data
-            if signature is not None and not is_dead:
-                cause = f"the arguments do not fit it ({type(error).__name__}): mark the change"
-                concerns.append(Concern(cause + _OR_RUN, is_fault=True))
+            misfit = f"the arguments do not fit it ({type(error).__name__})"
+            cause = "" if review is None else review.explain_unreadable(version)
+            if signature is not None and cause:
+                concerns.append(Concern(f"{misfit}: mark the change. Or {cause}", is_fault=True))
+            elif signature is not None and not is_dead:
+                concerns.append(Concern(f"{misfit}: mark the change{_OR_RUN}", is_fault=True))
         return concerns
 
     def _may_be_new(self, message: Message) -> bool:
@@ -121,6 +139,19 @@ class WaitingTasks:
             task = queue.removeprefix(QUEUE_PREFIX)
             text = f"{waiting} for the task {task}, and {concern.text} ({example})"
             yield Concern(text, concern.is_fault)
+
+
+def _has_converters(signature: TaskSignature, fit: Fit) -> bool:
+    """Return whether a task has a mark with `convert` on a parameter or a class of its own."""
+    try:
+        arguments = signature.method.arguments
+    except (NameError, TypeError):  # the start of the tasks reports that
+        return False
+    types = collect_types(tuple(argument.kind.annotation for argument in arguments.values()))
+    all_marks = [argument.marks for argument in arguments.values()]
+    for kind in types.classes.keys() - fit.definition.types.classes.keys():
+        all_marks += types.classes[kind].marks.values()
+    return any(marks.conversion for marks in all_marks)
 
 
 def _take_anything(values: Any) -> None:

@@ -70,6 +70,12 @@ class MarkHistory:
             revalued_version=max(change.revalued_version for change in changes),
         )
 
+    def list_changed_again(self) -> Iterator[tuple[Place, Change]]:
+        """Yield the parts with a pending change that a release has changed before."""
+        for place, part in self._parts.items():
+            if part.change.previous_version:
+                yield place, part.change
+
     def list_pending(self, marks: Marks) -> list[tuple[str, str]]:
         """Return the owners and stored names of the parts that await one of these converters."""
         related = self._list_related(marks)

@@ -10,6 +10,7 @@ import copy
 import inspect
 from collections.abc import Callable, Iterator
 from decimal import Decimal
+from enum import Enum
 from functools import cached_property
 from types import NoneType
 from typing import Any, Final, get_type_hints
@@ -33,9 +34,14 @@ class ConverterProbe:
 
     def would_change(self, value: Any) -> bool:
         """Return whether the converter gives a value an unequal result."""
-        return self.would_differ(value, value)
+        return self._would_differ(value, value)
 
-    def would_differ(self, argument: Any, value: Any) -> bool:
+    def is_mistaken(self, member: Enum, earlier: type[Enum]) -> bool:
+        """Return whether the converter gives another result to the earlier member of this value."""
+        namesakes = (self._retyping.as_stored(one) for one in earlier if one.value == member.value)
+        return any(self._would_differ(namesake, member) for namesake in namesakes)
+
+    def _would_differ(self, argument: Any, value: Any) -> bool:
         """Return whether the converter gives an argument a result that is unequal to a value."""
         try:
             result = self._retyping.convert(copy.deepcopy(argument))
@@ -59,6 +65,11 @@ class ConverterProbe:
         samples = [one for one in _SAMPLES if retyping.has_type(self._earlier, one, is_exact=True)]
         listed = [*self._list_values(self._earlier), *self._list_values(self._present)]
         return any(map(self.is_wrongly_skipped, [*listed, *samples]))
+
+    @cached_property
+    def has_one_listing(self) -> bool:
+        """Whether the earlier type has exactly one `Literal` or enum among its alternatives."""
+        return sum(map(is_listing, flattened([self._earlier]))) == 1
 
     @cached_property
     def maps_each_value(self) -> bool:

@@ -15,14 +15,14 @@ import decimal
 from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum
 from functools import cache, partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafthttp.state.encoding.part_places import Place
 from rafthttp.state.encoding.schema import TrialFindings
 from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.idle_marks import list_marked_types
 from rafthttp.state.marks.mark_history import Change, MarkHistory
-from rafthttp.state.marks.part_conversion import stores_enum_values
 from rafthttp.state.marks.probing import ConverterProbe, find_parameter_type
 from rafthttp.state.marks.retyping import Retyping
 from rafthttp.state.values.annotations.marks import Marks, Was
@@ -36,11 +36,16 @@ _SKIPPED: Final = (
     "that has both the earlier and the new type. It looks converted, although convert= would change"
     ' it. Give the part a new name, as for a new unit: Removed(into="NEW_NAME", convert=...)'
 )
-_TOO_OLD: Final = (
-    "that lacks the type in its mark, and may be from before an earlier change. Wait until such"
-    " tasks have run, or declare both earlier types, as in Was(int | Decimal, convert=...), and"
-    " convert the earliest, too"
+_WAIT_OR_DECLARE: Final = (
+    "Wait until such tasks have run, or declare both earlier types, as in"
+    " Was(int | Decimal, convert=...), and convert the earliest, too"
 )
+_TOO_OLD: Final = (
+    f"that may be from before an earlier change, and lack the type in its mark. {_WAIT_OR_DECLARE}"
+)
+
+
+_Namesakes: TypeAlias = Mapping[type, type[Enum]]
 
 
 class Concern(NamedTuple):
@@ -55,17 +60,19 @@ class Origin(NamedTuple):
 
     Attributes:
         version: of its release, if the task has recorded that.
+        is_command: whether it was a command.
         may_be_new: whether it may have had the release that is tried.
         namesakes: for each enum that it may have meant another one by, that earlier enum.
     """
 
     version: int | None
+    is_command: bool
     may_be_new: bool
-    namesakes: Mapping[type, type[Enum]]
+    namesakes: _Namesakes
 
 
 class Review:
-    """Collects the concerns of one trial.
+    """Collects the concerns of one trial. A release without one gets a review of its tasks.
 
     Args:
         fit: of the release, before its activation.
@@ -73,6 +80,7 @@ class Review:
 
     Attributes:
         version: of the release.
+        is_trial: whether the release has a trial.
         concerns: all so far. The features add those of their messages.
     """
 
@@ -80,11 +88,13 @@ class Review:
         self._fit = fit
         self.paused_at_ns = paused_at_ns
         self.version = fit.describe().version
+        self.is_trial = fit.needs_trial
         self.concerns: list[Concern] = []
         self._history = MarkHistory(fit)
         machine: Any = fit.definition.machine
         self._has_only_old_values = machine.oldest > fit.active.version and not fit.migrations
         """Whether no new code has run, and no migration takes the place of a converter."""
+        self._stored_namesakes: _Namesakes = {one.present: one.earlier for one in fit.idle_marks}
         self._find_change = cache(self._history.find_change)
         self._probe = cache(ConverterProbe)
         self._find_parameter_type = cache(lambda mark: find_parameter_type(mark.convert))
@@ -95,9 +105,14 @@ class Review:
     def check_state(self, values: dict[str, Any]) -> None:
         """Look at the fields of the state machine, before its migrations."""
         fit = self._fit
-        fit.conversions(fit.converting).inspect(
-            FIELDS, fit.definition.fields, values, self._check_stored
-        )
+        conversions = fit.conversions(fit.converting, self._list_idle())
+        conversions.inspect(FIELDS, fit.definition.fields, values, self._check_stored)
+
+    def _list_idle(self) -> dict[str, set[str]]:
+        names: dict[str, set[str]] = {}
+        for mark in self._fit.idle_marks:
+            names.setdefault(mark.owner, set()).add(mark.name)
+        return names
 
     def _check_stored(
         self, place: Place, marks: Marks, retyping: Retyping, values: list[Any]
@@ -107,11 +122,25 @@ class Review:
         for marked, items in retyping.find_marked(values):
             distinct = _without_repetitions(items)
             self._note_results(marks, marked, distinct)
-            if skipped := list(filter(self._probe(marked).is_wrongly_skipped, distinct)):
-                name = f"{self._fit.definition.name}{place}" if place.holder == FIELDS else place
+            if skipped := self._find_skipped(marked, distinct, self._stored_namesakes):
+                name = self._name(place)
                 is_fault = self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
                 self.concerns.append(Concern(f"{name} has a stored value {_SKIPPED}", is_fault))
+
+    def _name(self, place: Place) -> str:
+        if isinstance(place.holder, str):
+            return self._fit.name_part(place.holder, place.name)
+        return str(place)
+
+    def explain_unreadable(self, version: int | None) -> str:
+        """Return why a task with this version may be unreadable, or nothing if no mark tells."""
+        changes = self._history.list_changed_again()
+        names = [self._name(place) for place, change in changes if _may_precede(version, change)]
+        if not names:
+            return ""
+        places = " or ".join(sorted(names))
+        return f"it may be from before an earlier change of {places}. {_WAIT_OR_DECLARE}"
 
     def inspect_task(self, origin: Origin, concerns: list[Concern]) -> Inspect:
         """Return what looks at the arguments of one task, and adds to a list of its concerns."""
@@ -139,23 +168,27 @@ class Review:
                 Concern(f"{name} has a value {_TOO_OLD}", is_fault)
                 for is_fault in self._judge_ages(origin, change, marks, marked, items)
             ]
-            if marks.is_removed or origin.version == self.version:
+            if marks.is_removed or (change is not None and origin.version == change.version):
                 continue
             self._note_results(marks, marked, items)
-            if skipped := [item for item in items if self._is_skipped(origin, marked, item)]:
+            namesakes = self._stored_namesakes if origin.is_command else origin.namesakes
+            if skipped := self._find_skipped(marked, items, namesakes):
                 is_old = change is not None and not origin.may_be_new
                 is_fault = is_old and self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
                 concerns.append(Concern(f"{name} has a value {_SKIPPED}", is_fault))
 
-    def _is_skipped(self, origin: Origin, marked: Retyping, value: Any) -> bool:
-        """Return whether a task's value looks converted, but may have had another meaning."""
+    def _find_skipped(
+        self, marked: Retyping, values: list[Any], namesakes: _Namesakes
+    ) -> list[Any]:
+        """Return the values that look converted, but may have had another meaning."""
         probe = self._probe(marked)
-        earlier_enum = origin.namesakes.get(type(value))
-        if earlier_enum is None:
-            return probe.is_wrongly_skipped(value)
-        members = (member for member in earlier_enum if member.value == value.value)
-        return any(probe.would_differ(member, value) for member in members)
+        return [
+            value
+            for value in values
+            if probe.is_wrongly_skipped(value)
+            or (type(value) in namesakes and probe.is_mistaken(value, namesakes[type(value)]))
+        ]
 
     def _is_certainly_wrong(self, marked: Retyping, skipped: list[Any]) -> bool:
         is_listed = any(value is not None for value in skipped)
@@ -173,13 +206,16 @@ class Review:
         if change is not None and not change.previous_version:
             return
         earlier, _ = marked.kinds
+        may_precede = change is not None and _may_precede(origin.version, change)
         for value in values:
-            if value is None or marked.has_type(earlier, value, is_exact=True):
-                continue
-            if not marked.is_present(value):
+            if marked.has_type(earlier, value, is_exact=True):
+                # An enum or a `Literal` may have had the same value with another meaning.
+                if may_precede and value is not None and self._probe(marked).has_one_listing:
+                    yield False
+            elif not marked.is_present(value):
                 mark = marked.mark or marks.conversion
                 yield self._is_excluded(origin, change, mark, marked, value)
-            elif not marks.is_removed and _may_precede(origin, change):
+            elif may_precede and value is not None:
                 yield False  # the part has gone back to a type that it once had
 
     def _is_excluded(
@@ -202,21 +238,16 @@ class Review:
         """Warn of the other marks that can skip a value, as in a result or a broadcast."""
         fit = self._fit
         places: dict[Was | None, list[str]] = {}
+        idle = self._list_idle()
         with decimal.localcontext(fit.decimals.context()):
-            for owner, name, marked in self._list_pending_types():
-                if marked.mark not in self._skipping_marks and self._probe(marked).can_skip_wrongly:
-                    places.setdefault(marked.mark, []).append(fit.name_part(owner, name))
-        for names in places.values():
-            self.concerns.append(Concern(f"{' and '.join(names)} can have a value {_SKIPPED}"))
-
-    def _list_pending_types(self) -> Iterator[tuple[str, str, Retyping]]:
-        fit = self._fit
-        for owner, names in fit.converting.items():
-            by_value = owner in fit.active.classes and stores_enum_values(fit.table.classes[owner])
-            for name in sorted(names):
-                if not fit.marks_of(owner)[name].is_removed:
-                    retyping = Retyping.of(fit.kind_of(owner, name), takes_enum_values=by_value)
-                    yield from ((owner, name, marked) for marked, _ in retyping.find_marked([]))
+            for owner, converting in fit.converting.items():
+                for name in sorted(converting.union(idle.get(owner, ()))):
+                    for marked in list_marked_types(fit, owner, name):
+                        if name not in converting or self._probe(marked).can_skip_wrongly:
+                            places.setdefault(marked.mark, []).append(fit.name_part(owner, name))
+        for mark, names in places.items():
+            if mark not in self._skipping_marks:
+                self.concerns.append(Concern(f"{' and '.join(names)} can have a value {_SKIPPED}"))
 
     def list_faults(self) -> list[str]:
         """Return the concerns by which the trial fails."""
@@ -232,11 +263,9 @@ class Review:
         return TrialFindings(tuple(warnings), tuple(sorted(revalued)))
 
 
-def _may_precede(origin: Origin, change: Change | None) -> bool:
+def _may_precede(version: int | None, change: Change) -> bool:
     """Return whether a task may be from before the change that a part had before this one."""
-    if change is None:
-        return False
-    return origin.version is None or origin.version < change.previous_version
+    return version is None or version < change.previous_version
 
 
 def _without_repetitions(values: Iterable[Any]) -> list[Any]:

@@ -25,6 +25,7 @@ from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.marks.gaps import warn_of_gaps
 from rafthttp.state.marks.moves import explain_removals
+from rafthttp.state.marks.review import Review
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules, find_called
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import application_refusal, misfit_error
@@ -212,6 +213,16 @@ def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
         return []
     concerns = fsm.cluster.find_concerns(fit, is_brief=is_brief)
     return [concern.text for concern in concerns if concern.is_fault]
+
+
+def warn_of_task_marks(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
+    """Say what the marks of tasks may misread, if this program has no trial that would."""
+    fit = fsm.rules.of[fsm.application._prefix].fit
+    if fit is None or fit.needs_trial or fit.faults:
+        return []
+    review = Review(fit, fsm.cluster.paused_at_ns)
+    concerns = fsm.cluster.find_concerns(fit, is_brief=is_brief, review=review)
+    return [concern.text for concern in concerns if not concern.is_fault]
 
 
 def list_warnings(rules: ActiveRules) -> list[str]:

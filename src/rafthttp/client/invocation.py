@@ -27,6 +27,7 @@ from rafthttp.state.encoding.methods import PLAIN, Method
 from rafthttp.state.format1.on_demand import decode_old_result
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.sessions.task_origins import find_calling_task
 from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import ClassTable
 
@@ -118,6 +119,7 @@ class Invocation:
         self.size_bytes = len(self._arguments)
         self._payload = b"" if self.request_id is None else method.encode_given(given)
         self._fingerprint = self._payload and hashlib.sha256(self._payload).digest()
+        self._task = find_calling_task(self.request_id, self._payload)
 
     def request(self, *, is_described: bool = False) -> Invoke:
         """Return the request, with or without the description of the class."""
@@ -131,6 +133,7 @@ class Invocation:
             self._class.description if is_described else b"",
             self.is_stale,
             was_paused=self.was_paused,
+            task=self._task,
         )
 
     def is_answered_by(self, answer: object) -> bool:

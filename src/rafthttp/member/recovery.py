@@ -26,6 +26,7 @@ from rafthttp.state.replica.replay import (
     Stored,
     read_accepted_index,
 )
+from rafthttp.state.replica.typed_sessions import TypedSessionFSM
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 
@@ -80,6 +81,8 @@ async def recover_cluster(
     """
     if isinstance(fsm, type):
         fsm = TypedFSM(fsm, ClusterState)
+    if isinstance(fsm, TypedFSM):
+        fsm = TypedSessionFSM(fsm)
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     session_fsm = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     await convert_first_log(session_fsm, log_store, snapshot_store)

@@ -194,4 +194,4 @@ def test_a_later_format_is_not_reported_as_damage():
 
 def test_a_later_table_of_sessions_is_not_reported_as_damage():
     with pytest.raises(ReplicaFailedError, match="Upgrade raft-http on this member"):
-        SessionFSM(TypedFSM(Shop, ClusterState)).restore(io.BytesIO(MAGIC + b"\x03\xff"))
+        SessionFSM(TypedFSM(Shop, ClusterState)).restore(io.BytesIO(MAGIC + b"\x04\xff"))

@@ -114,8 +114,8 @@ def test_every_cut_and_every_flipped_bit_of_the_table_is_refused(
 
 
 def test_a_newer_table_is_refused(image: bytes, replica: Any) -> None:
-    with pytest.raises(SessionFormatError, match="has version 3"):
-        replica.fsm.restore(io.BytesIO(image[:6] + b"\x03" + image[7:]))
+    with pytest.raises(SessionFormatError, match="has version 4"):
+        replica.fsm.restore(io.BytesIO(image[:6] + b"\x04" + image[7:]))
 
 
 def test_an_unreadable_inner_snapshot_changes_nothing(image: bytes, replica: Any) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from enum import Enum
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final, TypeAlias
@@ -23,6 +24,7 @@ from msgspec.structs import astuple
 
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.converted_arguments import ConversionWatch
 from rafthttp.features.queues.earlier_arguments import EarlierArguments, EarlierTypeError
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
@@ -125,6 +127,7 @@ class TaskSignature:
         fit: Fit | None = None,
         decimals: DecimalSettings | None = None,
         inspect_for: InspectFor | None = None,
+        watch: ConversionWatch | None = None,
     ) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
@@ -135,6 +138,7 @@ class TaskSignature:
             fit: The state machine's fit knows the earlier names and types of its classes.
             decimals: Without a fit, converters compute with these settings.
             inspect_for: A trial looks at the values with this, before they are converted.
+            watch: This notes whether the arguments were converted.
         """
         method = self.method
         earlier = self._find_earlier(fit, decimals)
@@ -160,7 +164,8 @@ class TaskSignature:
         method.bound(args, kwargs)  # raises if an argument is missing or unknown
         arguments = method.given(args, kwargs)
         if earlier:
-            earlier.convert(arguments, inspect_for and inspect_for(enums.namesakes))
+            with watch.around(method.table, arguments) if watch else nullcontext():
+                earlier.convert(arguments, inspect_for and inspect_for(enums.namesakes))
         if enums.earlier:
             restore_unconverted(arguments, method.table, enums.earlier)
         check_noted_types(parts, method, self._types, arguments)

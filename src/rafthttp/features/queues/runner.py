@@ -17,6 +17,7 @@ from rafthttp.features.jobs.runner import pause_after
 from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.consumer import ConsumerLease, Delivery, QueueConsumer
+from rafthttp.features.queues.converted_arguments import ConversionWatch
 from rafthttp.features.queues.operations import Update
 from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
@@ -27,6 +28,7 @@ from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.pause_wait import PauseWait
+from rafthttp.state.sessions.task_origins import calling_as_task
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.queues")
@@ -264,15 +266,21 @@ class TaskRunner:
         cancelled, the delivery stays unsettled.
         """
         rules = self._fsm.rules.of[self._fsm.application._prefix]
+        conversion = ConversionWatch()
         try:
-            arguments = task.signature.read(delivery.body, rules.table, fit=rules.fit)
+            arguments = task.signature.read(
+                delivery.body, rules.table, fit=rules.fit, watch=conversion
+            )
         except MemoryError:  # the arguments may well fit
             raise
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._refuse_message(task, delivery, error)
             return
         call = TaskCall(task, arguments, delivery.number, self._jobs.wrapped, pause_wait)
-        with around_run(FunctionRun(task.signature.name, call, delivery)):
+        with (
+            around_run(FunctionRun(task.signature.name, call, delivery)),
+            calling_as_task(delivery.queue, delivery.message, conversion.checksum),
+        ):
             await self._call_and_settle(task, delivery, call)
 
     async def _call_and_settle(self, task: Task, delivery: Delivery, call: TaskCall) -> None:

@@ -23,7 +23,7 @@ from rafthttp.member.forwarding.retries import Retries
 from rafthttp.raft.errors import Outcome, RaftError
 from rafthttp.raft.support.tasks import refused
 from rafthttp.state.sessions.attempts import Effect
-from rafthttp.state.sessions.envelope import Payload, SessionRequest, enclose
+from rafthttp.state.sessions.envelope import Payload, SessionRequest, enclose, origin_of
 
 
 class Command(NamedTuple):
@@ -78,7 +78,7 @@ class CommandBatch:
         """
         data, request_id, payload, is_urgent = command
         size = len(data)
-        if size > self._size_bytes_max:
+        if size + len(origin_of(payload)) > self._size_bytes_max:
             return None
         envelope = enclose(request_id, payload, data)
         queue = self.requests.admission.queue_for(size)

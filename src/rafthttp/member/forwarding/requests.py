@@ -41,7 +41,7 @@ from rafthttp.raft.raft import Raft, begin_proposals, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
-from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
+from rafthttp.state.sessions.envelope import Payload, SessionRequest, Stable, plain
 from rafthttp.state.sessions.patience import Patience
 
 _ATTEMPT_SECONDS_MIN: Final = 1.0
@@ -127,6 +127,11 @@ class BaseRequests(ABC):
                     f"the command has {size} bytes; at most {size_max} are allowed. Send the data"
                     " in parts, or raise entry_size_bytes_max on all members"
                 )
+            if (
+                isinstance(request_payload, Stable)
+                and size + len(request_payload.origin) > size_max
+            ):
+                request_payload = request_payload._replace(origin=b"")
             seconds = self._resolve_timeout(timeout)
             small_queue = self._small_queue
             began = self._clock()

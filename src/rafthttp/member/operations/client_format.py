@@ -62,6 +62,8 @@ class Invoke(TaggedRequest, frozen=True):
         call_seconds: see `Use`.
         was_paused: whether a pause has refused this command before. While the pause lasts, the
             member refuses it again without writing an entry.
+        task: the task that makes a call with a key (`state.sessions.task_origins`). A member
+            of an earlier release ignores it.
     """
 
     name: str
@@ -74,6 +76,7 @@ class Invoke(TaggedRequest, frozen=True):
     is_stale: bool = False
     call_seconds: float | None = None
     was_paused: bool = False
+    task: bytes = b""
 
 
 ClientRequest: TypeAlias = Open | Call | Invoke | Use | PlainRequest

@@ -149,7 +149,7 @@ class MethodCalls:
         if not call.fingerprint:
             return None
         hashed = Hashed(call.fingerprint)
-        return self._calls.add_fingerprint(hashed, call.request_id, method, entry)
+        return self._calls.add_fingerprint(hashed, call.request_id, method, entry, task=call.task)
 
     async def _catch_up_if_late(self, answer: bytes, deadline: float) -> None:
         if answer == results.LATE:

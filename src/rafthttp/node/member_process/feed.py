@@ -34,7 +34,7 @@ from rafthttp.raft.raft import applied_reader
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
 from rafthttp.state.encoding.schema import sources_differ
-from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, split_origin
 from rafthttp.support.frames import framed
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -321,7 +321,8 @@ class _Feed:
         fsm = self._typed.fsm
         raft = self.raft
         if not fsm.rules.active or self.digest != fsm.digest:
-            timeout = await self._admit_command(envelope[ENVELOPE_SIZE_BYTES:], timeout)
+            entry, _ = split_origin(envelope)
+            timeout = await self._admit_command(entry[ENVELOPE_SIZE_BYTES:], timeout)
         result: Any = await self._requests.attempt_for_worker(envelope, timeout)
         if isinstance(result, bytes) and len(result) > ANSWER_SIZE_BYTES_MAX:
             raise CommandError(

@@ -37,8 +37,22 @@ def stable_fingerprint(
         active: the description under which it was written.
         varying: the arguments that may differ in a retry.
     """
-    arguments = unpack(entry[len(method.head) + len(PLAIN) :])
+    arguments = read_arguments(method, entry, table)
+    if arguments is None:
+        return 0
     checksums = _StableChecksums(table, active)
+    if entry.startswith(WALKED, len(method.head)):
+        checksums.note_cycles(arguments)
+    named = [(name, arguments[name]) for name in sorted(arguments) if name not in varying]
+    given = checksums.without_defaults(
+        named, owner_of_command(method.name), active.commands[method.name]
+    )
+    return checksums.of([method.name, given])
+
+
+def read_arguments(method: Method, entry: bytes, table: ClassTable) -> dict[str, Any] | None:
+    """Return the arguments of an entry for a checksum, by their stored names; or None."""
+    arguments: dict[str, Any] = unpack(entry[len(method.head) + len(PLAIN) :])
     if entry.startswith(WALKED, len(method.head)):
         for tree in walk_dictionaries(arguments):
             if tree.get("") == CUSTOM:  # a checksum can read its JSON, but not its value
@@ -46,13 +60,8 @@ def stable_fingerprint(
         try:
             ValueReader(table).values(arguments)
         except UnreadableError:  # the hash of a key needs such a value
-            return 0
-        checksums.note_cycles(arguments)
-    named = [(name, arguments[name]) for name in sorted(arguments) if name not in varying]
-    given = checksums.without_defaults(
-        named, owner_of_command(method.name), active.commands[method.name]
-    )
-    return checksums.of([method.name, given])
+            return None
+    return arguments
 
 
 class _StableChecksums(Checksums):

@@ -17,7 +17,7 @@ from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.replica.child_process import ChildError, ChildProcess, StalledChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
-from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.replica.typed_sessions import TypedSessionFSM
 from rafthttp.state.values.packing import RefusedError
 from rafthttp.support.object_graphs import is_large
 from rafthttp.support.steps import reporting
@@ -30,12 +30,11 @@ _STAYS_MAX: Final = 32
 """While every child stalls, one of so many captures tries a fork."""
 
 
-class ForkingFSM(SessionFSM):
-    """The `SessionFSM` of a `StateMachine`. One fork captures both the table and the state."""
+class ForkingFSM(TypedSessionFSM):
+    """The `SessionFSM` of a member or worker. One fork captures both the table and the state."""
 
     def __init__(self, typed: TypedFSM[Any]) -> None:
         super().__init__(typed)
-        self._typed = typed
         self._forker = Forker()
 
     def begin(self, *, replayed_to: int) -> None:
@@ -46,9 +45,6 @@ class ForkingFSM(SessionFSM):
         """
         _is_allowed()
         super().begin(replayed_to=replayed_to)
-
-    def _has_stable_keys(self) -> bool:
-        return self._typed.rules.has_stable_keys
 
     def snapshot(self) -> FSMSnapshot:
         """Capture the table and the state (`FSM.snapshot`)."""

@@ -8,6 +8,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.state.sessions.task_origins import ORIGIN_SIZE_BYTES_MAX
 
 MAGIC: Final = b"\xf7RHSES"
 VERSION: Final = 1
@@ -20,6 +21,8 @@ HEAD: Final = struct.Struct(">6sBB16sQQ")
 _NO_ID: Final = bytes(ID_SIZE_BYTES)
 _NUMBER_END: Final = 1 << 64
 _SPAN_END: Final = 1 << 32
+_ORIGIN_SIZE: Final = slice(24, 28)
+"""The first half of `a`."""
 
 
 class EnvelopeKind(IntEnum):
@@ -58,10 +61,14 @@ class Hashed(NamedTuple):
 
 
 class Stable(NamedTuple):
-    """The payload of a call with a key, and its fingerprint that outlasts a release (32 bits)."""
+    """The payload of a call with a key, and its fingerprint that outlasts a release (32 bits).
+
+    The call of a task also has an `origin` (`task_origins`), which follows the command.
+    """
 
     payload: bytes | Hashed
     fingerprint: int
+    origin: bytes = b""
 
 
 Payload: TypeAlias = bytes | Hashed | Stable | None
@@ -112,9 +119,25 @@ def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     if not raw:
         raise ConfigError("request_id is empty")
     digest = hashlib.sha256(raw).digest()[:ID_SIZE_BYTES]
-    a = payload.fingerprint if isinstance(payload, Stable) else 0
+    origin = origin_of(payload)
+    a = len(origin) << 32 | payload.fingerprint if isinstance(payload, Stable) else 0
     b = _fingerprint(payload, 8)
-    return HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, a, b) + command
+    return HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, a, b) + command + origin
+
+
+def origin_of(payload: Payload) -> bytes:
+    """Return what a payload adds behind its command."""
+    return payload.origin if isinstance(payload, Stable) else b""
+
+
+def split_origin(data: bytes) -> tuple[bytes, bytes]:
+    """Return the entry of a `StateMachine` without its origin, and that origin."""
+    if not data.startswith(_KEYED):
+        return data, b""
+    size = int.from_bytes(data[_ORIGIN_SIZE], "big")
+    if not 0 < size <= min(ORIGIN_SIZE_BYTES_MAX, len(data) - ENVELOPE_SIZE_BYTES):
+        return data, b""
+    return data[:-size], data[-size:]
 
 
 def enclose(request_id: str | bytes | SessionRequest, payload: Payload, command: bytes) -> bytes:

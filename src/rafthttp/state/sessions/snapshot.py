@@ -22,12 +22,15 @@ from rafthttp.state.sessions.table import KeyedRequest, SessionTable, StoredSess
 
 _WITH_OUTCOMES: Final = 2
 """The version of a table that has answers of the kinds `REFUSAL` or `SUCCESS`."""
+_WITH_ORIGINS: Final = 3
+"""The version of a table in which each key ends with an origin, which may be empty."""
 _MARK: Final = 0xFF
 _HEAD: Final = struct.Struct(">6sBBQQQQ")
 _SESSION: Final = struct.Struct(">16sQQQ")
 _REQUEST: Final = struct.Struct(">QI")
 _FIRST_REQUEST: Final = struct.Struct(">Q0s")
 _KEY: Final = struct.Struct(">16sQQ")
+_ORIGIN_SIZE: Final = struct.Struct(">H")
 _ANSWER: Final = struct.Struct(">BI")
 _CHECKSUM: Final = struct.Struct(">I")
 _PREFIX_SIZE_BYTES: Final = len(MAGIC) + 2
@@ -60,6 +63,8 @@ class TableSnapshot:
 
     def _version(self) -> int:
         """Return the lowest version, so that an earlier release reads the table or says why not."""
+        if any(entry.origin for _, entry in self._keys):
+            return _WITH_ORIGINS
         answers = chain(
             chain.from_iterable(session[3].values() for session in self._sessions),
             (entry.answer for _, entry in self._keys),
@@ -71,7 +76,8 @@ class TableSnapshot:
         if not self._is_pristine:
             out = _TableWriter(sink)
             counts = (len(self._sessions), len(self._keys))
-            out.write(_HEAD.pack(MAGIC, self._version(), _MARK, *self._times, *counts))
+            version = self._version()
+            out.write(_HEAD.pack(MAGIC, version, _MARK, *self._times, *counts))
             for key, used_ns, lowest, answers, fingerprints in self._sessions:
                 out.write(_SESSION.pack(key, used_ns, lowest, len(answers)))
                 for sequence in sorted(answers):
@@ -79,6 +85,8 @@ class TableSnapshot:
                     out.write(head + _answer(answers[sequence]))
             for key, entry in self._keys:
                 out.write(_KEY.pack(key, entry.fingerprint, entry.at_ns) + _answer(entry.answer))
+                if version == _WITH_ORIGINS:
+                    out.write(_ORIGIN_SIZE.pack(len(entry.origin)) + entry.origin)
             out.finish()
         self._inner.persist(sink)
 
@@ -103,9 +111,9 @@ def split(source: BinaryIO, *, counts_answers: bool = True) -> tuple[SessionTabl
     begin = read_up_to(source, _PREFIX_SIZE_BYTES)
     if not begin.startswith(MAGIC) or len(begin) < _PREFIX_SIZE_BYTES:
         return SessionTable(counts_answers=counts_answers), _rejoined(begin, source)
-    if begin[-2] not in (VERSION, _WITH_OUTCOMES) or begin[-1] != _MARK:
-        text = f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
-        if begin[-2] > _WITH_OUTCOMES and begin[-1] == _MARK:
+    if begin[-2] not in (VERSION, _WITH_OUTCOMES, _WITH_ORIGINS) or begin[-1] != _MARK:
+        text = f"the table of sessions has version {begin[-2]}; this release only reads 1 to 3"
+        if begin[-2] > _WITH_ORIGINS and begin[-1] == _MARK:
             raise _LaterTableError(f"{text}. Upgrade raft-http on this member")
         raise SessionFormatError(text)
     buffered = _rejoined(begin, source)
@@ -124,7 +132,7 @@ def _read_table(
     source: _SessionReader, request: struct.Struct, counts_answers: bool
 ) -> SessionTable:
     table = SessionTable(counts_answers=counts_answers)
-    _, _, _, table.clock_ns, table.last_ns, sessions, keys = source.unpack(_HEAD)
+    _, version, _, table.clock_ns, table.last_ns, sessions, keys = source.unpack(_HEAD)
     for _ in range(sessions):
         key, used_ns, lowest, count = source.unpack(_SESSION)
         session = StoredSession(used_ns)
@@ -137,7 +145,9 @@ def _read_table(
         table.add_session(key, session)
     for _ in range(keys):
         key, fingerprint, at_ns = source.unpack(_KEY)
-        table.add_key(key, KeyedRequest(at_ns, fingerprint, source.answer()))
+        answer = source.answer()
+        origin = source.origin() if version == _WITH_ORIGINS else b""
+        table.add_key(key, KeyedRequest(at_ns, fingerprint, answer, origin))
     source.check()
     return table
 
@@ -183,6 +193,10 @@ class _SessionReader:
                 "the table of sessions is damaged: an answer has an impossible kind or size"
             )
         return bytes((kind,)) + self._take(size)
+
+    def origin(self) -> bytes:
+        (size,) = self.unpack(_ORIGIN_SIZE)
+        return self._take(size)
 
     def check(self) -> None:
         calculated = self._crc  # before the checksum itself is read

@@ -35,6 +35,7 @@ from rafthttp.state.sessions.envelope import (
     VERSION,
     EnvelopeKind,
 )
+from rafthttp.state.sessions.task_origins import is_converted_repetition
 
 _SECOND: Final = 1_000_000_000
 
@@ -77,14 +78,20 @@ class AnswerSlot:
     That is in `session` under `sequence`, or under `key`, or nowhere if both are None.
     """
 
-    __slots__ = ("fingerprint", "key", "sequence", "session")
+    __slots__ = ("fingerprint", "key", "origin", "sequence", "session")
 
     def __init__(
-        self, session: StoredSession | None, sequence: int, key: bytes | None, fingerprint: int
+        self,
+        session: StoredSession | None,
+        sequence: int,
+        key: bytes | None,
+        fingerprint: int,
+        origin: bytes = b"",
     ) -> None:
         self.session = session
         self.sequence = sequence
         self.key = key
+        self.origin = origin
         self.fingerprint = fingerprint
 
 
@@ -115,17 +122,19 @@ class StoredSession:
 class KeyedRequest:
     """A request under a key, and its answer. Immutable, as snapshots are written on a thread.
 
-    If the request had a stable fingerprint, that is the low half of `fingerprint`.
+    If the request had a stable fingerprint, that is the low half of `fingerprint`. If a task has
+    made it, `origin` says which.
     """
 
-    __slots__ = ("answer", "at_ns", "fingerprint")
+    __slots__ = ("answer", "at_ns", "fingerprint", "origin")
 
-    def __init__(self, at_ns: int, fingerprint: int, answer: bytes) -> None:
+    def __init__(self, at_ns: int, fingerprint: int, answer: bytes, origin: bytes = b"") -> None:
         self.at_ns = at_ns
         self.fingerprint = fingerprint
         self.answer = answer
+        self.origin = origin
 
-    def repeat(self, fingerprint: int, by_halves: bool) -> bytes | Exception:
+    def repeat(self, fingerprint: int, by_halves: bool, origin: bytes = b"") -> bytes | Exception:
         """Return the answer for another request with this key, or its refusal.
 
         With `by_halves`, one equal half is enough: that of the payload, or the stable one.
@@ -134,6 +143,8 @@ class KeyedRequest:
         differs = difference != 0
         if by_halves:
             differs = difference >> 32 != 0 and difference & _LOW_HALF != 0
+        if differs and origin:
+            differs = not is_converted_repetition(self.origin, origin)
         if fingerprint and self.fingerprint and differs:
             return RequestReusedError(
                 "another request had this request_id, with another payload. If this is its retry,"
@@ -201,6 +212,7 @@ class SessionTable:
         appended_at_ns: int | None,
         is_format_0: bool = False,
         has_stable_keys: Callable[[], bool] = _never,
+        origin: bytes = b"",
     ) -> AnswerSlot | bytes | Exception | None:
         """Decide what to do with the command in an envelope.
 
@@ -209,6 +221,7 @@ class SessionTable:
             appended_at_ns: time of the entry, if it has one.
             is_format_0: whether release 0.1 wrote it, whose requests have `lowest` in all of `b`.
             has_stable_keys: returns whether the stable fingerprints of keys count at this entry.
+            origin: of a task's call with a key, if origins count at this entry.
 
         Returns:
             An `AnswerSlot` if the command is new and must be applied; the remembered answer, as
@@ -231,7 +244,7 @@ class SessionTable:
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
             by_halves = has_stable_keys()
-            return self._once(key, _with_stable(b, a) if by_halves else b, by_halves)
+            return self._once(key, _with_stable(b, a) if by_halves else b, by_halves, origin)
         if kind == EnvelopeKind.OPEN:
             self._open(key)
             return None
@@ -264,7 +277,8 @@ class SessionTable:
             session.size += size
             self._sessions_size += size
         elif place.key is not None:
-            self.add_key(place.key, KeyedRequest(self.clock_ns, place.fingerprint, answer))
+            entry = KeyedRequest(self.clock_ns, place.fingerprint, answer, place.origin)
+            self.add_key(place.key, entry)
 
     def _keep_in(self, session: StoredSession, answer: bytes) -> bytes:
         """Return what a session keeps of an answer that is not small."""
@@ -309,7 +323,7 @@ class SessionTable:
             self._keys_uncounted += uncounted
             while self._keys_uncounted > KEYS_SIZE_BYTES_MAX:
                 self._forget_answer(self._outcomes[SUCCESS] or self._outcomes[REFUSAL])
-        self._keys_size += KEY_COST_BYTES + self._counted(entry.answer)
+        self._keys_size += KEY_COST_BYTES + len(entry.origin) + self._counted(entry.answer)
         self._due_ns = min(self._due_ns, entry.at_ns + KEY_TTL_NS)
 
     # -- inside
@@ -367,14 +381,14 @@ class SessionTable:
         if uncounted := self._uncounted(entry.answer):
             del self._outcomes[entry.answer[0]][key]
             self._keys_uncounted -= uncounted
-        self._keys_size -= KEY_COST_BYTES + self._counted(entry.answer)
+        self._keys_size -= KEY_COST_BYTES + len(entry.origin) + self._counted(entry.answer)
 
     def _forget_answer(self, keys: OrderedDict[bytes, None]) -> None:
         """Drop the oldest answer that is not small. Its key stays, and marks it as applied."""
         key, _ = keys.popitem(last=False)
         known = self.keys[key]
         self.keys[key] = forgotten = KeyedRequest(
-            known.at_ns, known.fingerprint, self._without_content(known.answer)
+            known.at_ns, known.fingerprint, self._without_content(known.answer), known.origin
         )
         self._keys_size += self._counted(forgotten.answer) - self._counted(known.answer)
         self._keys_uncounted -= self._uncounted(known.answer)
@@ -449,11 +463,11 @@ class SessionTable:
                 session.fingerprints.pop(number, None)
 
     def _once(
-        self, key: bytes, fingerprint: int, by_halves: bool
+        self, key: bytes, fingerprint: int, by_halves: bool, origin: bytes
     ) -> AnswerSlot | bytes | Exception:
         known = self.keys.get(key)
         if known is not None:
-            return known.repeat(fingerprint, by_halves)
+            return known.repeat(fingerprint, by_halves, origin)
         while self._keys_size >= KEYS_SIZE_BYTES_MAX:
             if next(iter(self.keys.values())).at_ns + KEY_TTL_NS_MIN < self.clock_ns:
                 self._drop_key()
@@ -463,4 +477,4 @@ class SessionTable:
                 return OverloadedError(
                     "there were too many requests with a request_id in the last ten minutes"
                 )
-        return AnswerSlot(None, 0, key, fingerprint)
+        return AnswerSlot(None, 0, key, fingerprint, origin)

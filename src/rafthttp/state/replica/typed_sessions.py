@@ -1,0 +1,32 @@
+"""`TypedSessionFSM`: the table of sessions follows the rules that a `StateMachine` has active."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rafthttp.state.builtin.versions import PREFIX
+from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import split_origin
+from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.sessions.task_origins import TASK_ORIGINS_SINCE
+
+
+class TypedSessionFSM(SessionFSM):
+    """The `SessionFSM` of a `StateMachine`."""
+
+    def __init__(self, typed: TypedFSM[Any]) -> None:
+        super().__init__(typed)
+        self._typed = typed
+
+    def _has_stable_keys(self) -> bool:
+        return self._typed.rules.has_stable_keys
+
+    def _split_origin(self, data: bytes) -> tuple[bytes, bytes]:
+        entry, origin = split_origin(data)
+        return entry, origin if origin and has_task_origins(self._typed.rules) else b""
+
+
+def has_task_origins(rules: ActiveRules) -> bool:
+    """Return whether all members store the origins of keys."""
+    return rules.is_format_2 and rules.of[PREFIX].version >= TASK_ORIGINS_SINCE

@@ -178,11 +178,11 @@ groups:
 
       # Most members decide, because one that is cut off misses the beginning or the end of a pause.
       - alert: RaftReleasePaused
-        expr: avg by (job) (raft_release_paused) >= 0.5
+        expr: avg by (job) (raft_release_paused) >= 0.5 or avg by (job) (raft_release_draining) >= 0.5
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} has been paused for 10 minutes, and refuses all commands of its application"
+          summary: "{{ $labels.job }} has been paused or draining for 10 minutes, so its commands fail, or its tasks and jobs wait"
           description: "`rafthttp release wait` says what is missing. Finish the deployment, or roll back and run `rafthttp release resume`."
 
       # The gauge is 0 while the leader repeats the trial.
@@ -258,6 +258,8 @@ groups:
         expr: |
           max by (job, name) (raft_queue_oldest_age_seconds and on (job, instance) raft_is_leader == 1) > 900
           and max by (job, name) (raft_queue_consumers and on (job, instance) raft_is_leader == 1) > 0
+          unless on (job) avg by (job) (raft_release_paused) >= 0.5
+          unless on (job) avg by (job) (raft_release_draining) >= 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -268,6 +270,8 @@ groups:
         expr: |
           max by (job, name) (raft_queue_waiting_messages and on (job, instance) raft_is_leader == 1) > 0
           and max by (job, name) (raft_queue_consumers and on (job, instance) raft_is_leader == 1) == 0
+          unless on (job) avg by (job) (raft_release_paused) >= 0.5
+          unless on (job) avg by (job) (raft_release_draining) >= 0.5
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -140,6 +140,7 @@ def required_arguments(nobody):
         **dict.fromkeys(("address", "member", "members", "target", "local_address"), nobody),
         **dict.fromkeys(("server_id", "source_id", "peer_id", "to", "name", "op", "key"), "other"),
         "task": "other",
+        "timeout": 0.05,
         **dict.fromkeys(("data", "body", "value"), b""),
         **dict.fromkeys(("heartbeat_timeout", "election_timeout", "snapshot_interval"), 1),
         **dict.fromkeys(("trailing_logs", "snapshot_threshold", "version"), 1),

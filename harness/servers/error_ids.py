@@ -7,6 +7,7 @@ TEXTS = {
     "definite": "the service is unavailable; try again later",
     "unknown": "the service is unavailable; the request may have taken effect",
 }
+MAINTENANCE_TEXT = "the service is paused for maintenance; try again shortly"
 
 
 def error_id(answer):
@@ -22,6 +23,7 @@ def details(answer, log):
     return "\n".join(line for line in log.splitlines() if found and found[1] in line)
 
 
-def fields(answer, outcome):
+def fields(answer, outcome, *, is_paused=False):
     """Return all fields that the JSON of a failed request must have."""
-    return {"error": TEXTS[outcome], "outcome": outcome, "error_id": error_id(answer)}
+    text = MAINTENANCE_TEXT if is_paused else TEXTS[outcome]
+    return {"error": text, "outcome": outcome, "error_id": error_id(answer)}

@@ -7,6 +7,14 @@ stored fields, and raises an `InvariantError` whose text begins with the invaria
 from harness.stored_states.cache import check_cache
 from harness.stored_states.commands import check_after_command, checked_commands
 from harness.stored_states.locks import check_locks
+from harness.stored_states.pauses import check_pauses
 from harness.stored_states.queues import check_queues
 
-__all__ = ["check_after_command", "check_cache", "check_locks", "check_queues", "checked_commands"]
+__all__ = [
+    "check_after_command",
+    "check_cache",
+    "check_locks",
+    "check_pauses",
+    "check_queues",
+    "checked_commands",
+]

@@ -10,6 +10,7 @@ from unittest import mock
 from harness.invariants.error import InvariantError
 from harness.stored_states.cache import check_cache
 from harness.stored_states.locks import check_locks
+from harness.stored_states.pauses import check_pauses
 from harness.stored_states.queues import check_queues
 from rafthttp import Log
 from rafthttp.features.cluster_state import ClusterState
@@ -21,7 +22,7 @@ at every (n + 1)th log index. A wrong account or index lasts, so a later check s
 
 
 def check_after_command(state: ClusterState, index: int) -> None:
-    """Check the locks, the queues and the cache after the command at a log index."""
+    """Check the locks, the queues, the pause and the cache after the command at a log index."""
     message_count = len(state.dead_letters) + len(state.consumers)
     for queue in state.message_queues.values():
         message_count += 1 + len(queue.waiting) + len(queue.delayed) + len(queue.revoked)
@@ -31,6 +32,7 @@ def check_after_command(state: ClusterState, index: int) -> None:
         check_locks(state)
     if _is_due(message_count, index):
         check_queues(state)
+        check_pauses(state)
     if _is_due(key_count, index):
         check_cache(state)
 

@@ -266,6 +266,18 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftReleasePaused
+    interval: 1m
+    input_series:
+      - {series: 'raft_release_paused{job="bad"}', values: '0x20'}
+      - {series: 'raft_release_draining{job="bad"}', values: '1x20'}
+      - {series: 'raft_release_paused{job="good"}', values: '0x17 1x3'}
+      - {series: 'raft_release_draining{job="good"}', values: '0x15 1x5'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftReleasePaused",alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftTrialFailed
     interval: 1m
     input_series:
@@ -385,6 +397,10 @@ tests:
       - {series: 'raft_queue_consumers{job="good",instance="a",name="unserved"}', values: '0x90'}
       - {series: 'raft_queue_oldest_age_seconds{job="good",instance="stale",name="x"}', values: '0+60x90'}
       - {series: 'raft_queue_consumers{job="good",instance="stale",name="x"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="draining",instance="a"}', values: '1x90'}
+      - {series: 'raft_release_draining{job="draining",instance="a"}', values: '1x90'}
+      - {series: 'raft_queue_oldest_age_seconds{job="draining",instance="a",name="x"}', values: '0+60x90'}
+      - {series: 'raft_queue_consumers{job="draining",instance="a",name="x"}', values: '1x90'}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="RaftQueueMessageOld",alertstate="firing"})
         eval_time: 1h
@@ -404,6 +420,11 @@ tests:
       - {series: 'raft_queue_consumers{job="good",instance="a",name="empty"}', values: '0x90'}
       - {series: 'raft_queue_waiting_messages{job="good",instance="stale",name="x"}', values: '3x90'}
       - {series: 'raft_queue_consumers{job="good",instance="stale",name="x"}', values: '0x90'}
+      - {series: 'raft_release_paused{job="bad",instance="a"}', values: '0x90'}
+      - {series: 'raft_is_leader{job="paused",instance="a"}', values: '1x90'}
+      - {series: 'raft_release_paused{job="paused",instance="a"}', values: '1x90'}
+      - {series: 'raft_queue_waiting_messages{job="paused",instance="a",name="x"}', values: '3x90'}
+      - {series: 'raft_queue_consumers{job="paused",instance="a",name="x"}', values: '0x90'}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="RaftQueueHasNoConsumer",alertstate="firing"})
         eval_time: 1h

@@ -14,6 +14,7 @@ from harness.stored_states import (
     check_after_command,
     check_cache,
     check_locks,
+    check_pauses,
     check_queues,
     checked_commands,
     commands,
@@ -124,6 +125,24 @@ def copy():
     copy.ask(calls.revoke(["revoked"]))
     copy.put(b"reply", "r", queue_expires=9)
     return copy
+
+
+PAUSE_FAULTS = {
+    "time only with a pause": {"paused_at_ns": 1},
+    "time only with a drain": {"drained_at_ns": 1},
+    "a drain ends with its pause": {"drain_index": 900, "resumed_index": 901},
+    "no delivery in a drain": {"drain_index": 1},
+}
+
+
+@pytest.mark.parametrize("invariant", PAUSE_FAULTS)
+def test_a_corruption_of_a_pause_or_a_drain_is_found(copy, invariant):
+    (message,) = next(iter(copy.state.consumers.values())).held.values()
+    message.queue = "task/mail"
+    check_pauses(copy.state)
+    vars(copy.state).update(PAUSE_FAULTS[invariant])
+    with pytest.raises(InvariantError, match=f"^{invariant}: "):
+        check_pauses(copy.state)
 
 
 def take_the_revocation_back(state, queue):

@@ -58,7 +58,6 @@ from rafthttp.host.host import Host
 from rafthttp.host.passing import Passer
 from rafthttp.host.place.origin import Origin, note_entry
 from rafthttp.host.role import is_task_worker
-from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -1056,7 +1055,7 @@ class Node(Generic[M]):
         """
         answer = current_visit().answer(error)
         body, media_type = answer.body(wants_page(accept or ""))
-        return body, answer.status, {"Content-Type": media_type, ERROR_ID_HEADER: answer.error_id}
+        return body, answer.status, {"Content-Type": media_type, **answer.headers}
 
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""

@@ -1,6 +1,7 @@
 """`rafthttp release pause --drain` lets running tasks and jobs end, and no further ones begin."""
 
 import asyncio
+import io
 import json
 import logging
 from contextlib import asynccontextmanager
@@ -14,11 +15,12 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import ConfigError, MembershipError, PausedError
+from rafthttp import ConfigError, MembershipError, Node, PausedError, Server
 from rafthttp.http import Administrator, administrator, dial_tcp, read_secrets
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.operations import pauses
 from rafthttp.member.releases import pause
+from rafthttp.raft import MemorySnapshotStore, MemoryStore, restore_backup
 
 
 @pytest.fixture(autouse=True)
@@ -234,6 +236,28 @@ async def test_a_member_that_fails_meanwhile_prevents_the_pause_and_the_drain_go
         assert code == 4, text
         assert "The drain may go on, and let no task or job begin: repeat this command" in text
         assert phases_of(node) == {"is_draining": True, "is_paused": False}
+
+
+async def test_a_restored_backup_ends_a_drain_that_had_no_pause_yet(shop, connect):
+    backup = io.BytesIO()
+    async with shop() as nodes, connect() as admin:
+        node = nodes.running[0]
+        await begin_drain(node)
+        await node.enqueue("mail", "ann")
+        await admin.backup(node.address, backup, TIMEOUT_SECONDS)
+        server = Server(node.id, node.address)
+    log = MemoryStore()
+    snapshots = MemorySnapshotStore()
+    restore_backup(io.BytesIO(backup.getvalue()), log, snapshots, server)
+    restored = Node(CentShop, id=server.id, log_store=log, snapshot_store=snapshots)
+    sent = []
+
+    @restored.task
+    async def mail(user: str) -> None:
+        sent.append(user)
+
+    async with restored:
+        await until(lambda: sent == ["ann"], "the waiting task runs")
 
 
 async def test_no_drain_begins_before_its_version_is_active(shop, run, monkeypatch):

@@ -108,7 +108,7 @@ async def test_a_start_without_the_pause_names_it(tmp_path, caplog):
         await patiently(nodes.running[0].call_once, "first", CentShop.add, 450)
         await patiently(nodes.running[0].read)  # so its last snapshot covers the old command
         await deploy(nodes, EuroShop, 0)
-    assert "begin with `rafthttp release pause`" in caplog.text
+    assert "begin with `rafthttp release pause --drain`" in caplog.text
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from decimal import Decimal
 
 import pytest
 
+from harness.queues.paused_cluster import begin_drain, cluster_state_of
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, PausedError, Server, migration
@@ -16,6 +17,7 @@ async def restore_paused(directory, machine):
     """Return a node with the backup that the leader has kept of a paused migration."""
     async with Node(CentShop, data_dir=directory) as node:
         await node.call(CentShop.add, 450)
+        await begin_drain(node)
         await node._typed.calls.call(ClusterState.begin_pause, (), {})
     async with Node(CentShop, data_dir=directory) as node:
         with pytest.raises(PausedError):  # a mere restart ends no pause
@@ -37,6 +39,7 @@ async def test_the_first_command_of_the_earlier_release_is_applied(tmp_path):
     async with await restore_paused(tmp_path, CentShop) as node:
         assert await node.call(CentShop.add, 100) == 2
         assert await node.call(CentShop.total) == 550
+        assert not cluster_state_of(node).is_draining()
 
 
 @pytest.mark.slow

@@ -137,7 +137,7 @@ def assert_paused(host, *call):
     """Checks that the pause refuses a call, and no timeout."""
     reply = host.try_call(*call)
     assert reply.status == 503, reply
-    assert json.loads(reply.text) == fields(reply.text, "definite")
+    assert json.loads(reply.text) == fields(reply.text, "definite", is_paused=True)
     assert "PausedError" in details(reply.text, host.output()), host.output()
 
 
@@ -307,8 +307,10 @@ def test_a_reload_that_lacks_its_pause_names_it_and_loses_no_write(tmp_path):
             edit_to_euros(host)
             done = host.run("-m", "rafthttp", "reload", str(host.master))
             # It succeeds if no command has come since the snapshot. The next one ends the member.
-            assert done.returncode == 0 or "`rafthttp release pause`" in done.stderr, done.stderr
-            host.wait_for_output("run `rafthttp release pause`")
+            assert done.returncode == 0 or "`rafthttp release pause --drain`" in done.stderr, (
+                done.stderr
+            )
+            host.wait_for_output("run `rafthttp release pause --drain`")
             load.wait_for_more()
         host.stop()
         edit_to_cents(host)
@@ -340,4 +342,4 @@ def test_a_reload_names_the_pause_if_its_member_stops_while_the_workers_boot(tmp
         new.crash()
 
         assert failed.returncode == 1
-        assert "run `rafthttp release pause`" in failed.stderr
+        assert "run `rafthttp release pause --drain`" in failed.stderr

@@ -252,6 +252,29 @@ def test_a_worker_that_stops_in_a_pause_puts_its_waiting_task_back_at_once(host,
     assert "Traceback" not in host.output()
 
 
+def test_a_drain_waits_for_the_task_of_a_worker_and_lets_it_begin_no_other(host, start_worker):
+    def release(*words):
+        return host.run("-m", "rafthttp", "release", *words, "--url", host.address)
+
+    start_site(host)
+    start_worker()
+    host.write("nap:1")
+    host.wait_for_output("naps in")
+    done = release("pause", "--drain", "--drain-timeout", "0")
+    assert done.returncode == 5, done.stderr
+    assert "the task nap (message 1) on " in done.stderr
+    assert release("resume").returncode == 0
+
+    (host.code / "stopping").touch()
+    done = release("pause", "--drain")
+    assert done.returncode == 0, done.stderr
+    assert "has napped" in host.output()
+    host.run("-c", SEND.format("nap", "0"))
+    assert release("pause", "--drain", "--drain-timeout", "0").returncode == 0, "nothing runs"
+    assert release("resume").returncode == 0
+    host.wait_for_output("has napped", 2)
+
+
 HANGS = """
 from rafthttp.node.member_process import task_worker
 task_worker.STUCK_SECONDS = 0

@@ -142,5 +142,5 @@ def test_a_start_without_the_active_rules_needs_a_pause_before_each_command(tail
     if may_start:
         assert check_marks(fsm, marks, len(members.log), is_durable=True).is_too_old
     else:
-        with pytest.raises(ReplicaFailedError, match="run `rafthttp release pause`"):
+        with pytest.raises(ReplicaFailedError, match="run `rafthttp release pause --drain`"):
             check_marks(fsm, marks, len(members.log), is_durable=True)

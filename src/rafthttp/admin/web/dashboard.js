@@ -146,7 +146,7 @@ const cards = [];
 // Each feature's card.js calls this; the server appends these files to this one.
 //   name: of the feature, under which the overview has its summary with the items `listed`.
 //   layout: classes of dashboard.css.
-//   row(item, now): returns the row of one item.
+//   row(item, now, summary): returns the row of one item.
 //   totals(summary): returns how many items there are in all, and then texts for the heading.
 //   summaryOf(overview): returns the summary for a further card of a feature, which has another name.
 function addCard({ name, title, layout, columns, row, totals, summaryOf }) {
@@ -160,7 +160,7 @@ function addCard({ name, title, layout, columns, row, totals, summaryOf }) {
 function showCards(overview) {
   for (const { name, row, totals, summaryOf } of cards) {
     const summary = summaryOf?.(overview) ?? overview[name] ?? overview.features?.[name];
-    const rows = summary?.listed.map((item) => row(item, overview.time)) ?? [];
+    const rows = summary?.listed.map((item) => row(item, overview.time, summary)) ?? [];
     const [total, ...texts] = summary ? totals(summary) : [];
     find(`#${name}`).hidden = !rows.length;
     show(`#${name} h2 small`, texts.join(", "), rows.length < total && `. The first ${rows.length} are shown`);

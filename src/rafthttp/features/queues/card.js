@@ -21,8 +21,8 @@ addCard({
     counted(dead, "dead letter"),
     [queueSize(usage).join(" "), queueFullness(usage)].filter(Boolean).join(", "),
   ],
-  row({ name, waiting, delayed, held, dead, consumers, oldest_age, done, failures, expired, ...usage }) {
-    const obstacles = [queueFullness(usage), waiting && !consumers && "no consumer"].filter(Boolean);
+  row({ name, waiting, delayed, held, dead, consumers, oldest_age, done, failures, expired, ...usage }, _now, { is_deploying }) {
+    const obstacles = [queueFullness(usage), waiting && !consumers && !is_deploying && "no consumer"].filter(Boolean);
     const trouble = [...obstacles, dead && counted(dead, "dead letter")].filter(Boolean);
     const outcomes = [`${count(done)} done`, failures && counted(failures, "failure"), expired && `${count(expired)} expired`];
     return html(

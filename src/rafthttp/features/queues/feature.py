@@ -84,8 +84,7 @@ class QueueFeature(Feature):
     async def lead(self, members: Mapping[str, bool | None]) -> None:
         """Warn of queues that are nearly full, lose replies or lack a worker (`Feature.lead`)."""
         self._fullness.look(self._state)
-        fsm = self._cluster.fsm
-        if fsm.is_paused or fsm.holds_tasks or self._state.is_draining():
+        if self._state.is_deploying() or self._cluster.fsm.holds_tasks:
             self._unserved.forget()  # the deployment restarts the processes that have the tasks
         else:
             self._unserved.look(self._state, time.monotonic())

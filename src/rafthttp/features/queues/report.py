@@ -40,6 +40,7 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
         delayed_bytes: This part of `size_bytes` counts against the allowance of delayed messages.
         revoked_bytes: Revoked messages cost this much, beside `size_bytes`.
         reply_bytes: Replies cost this much, beside `size_bytes`.
+        is_deploying: There is a pause or a drain, so a queue without a consumer is no trouble.
     """
 
     total: int
@@ -52,6 +53,7 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
     delayed_bytes: int = 0
     revoked_bytes: int = 0
     reply_bytes: int = 0
+    is_deploying: bool = False
 
 
 def summarize_queues(
@@ -71,6 +73,7 @@ def summarize_queues(
         state.delayed_bytes,
         state.revoked_bytes,
         state.reply_bytes,
+        is_deploying=state.is_deploying(),
     )
 
 

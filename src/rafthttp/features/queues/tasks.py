@@ -139,8 +139,11 @@ class TaskRegistry:
         return task
 
     def find_unserved(self) -> list[str]:
-        """Return the undeclared tasks whose messages wait, and that no other process takes."""
-        if self._cluster is None:
+        """Return the undeclared tasks whose messages wait, and that no other process takes.
+
+        A pause or a drain has none, because its deployment restarts those processes.
+        """
+        if self._cluster is None or self._cluster.state.is_deploying():
             return []
         return [
             name.removeprefix(QUEUE_PREFIX)

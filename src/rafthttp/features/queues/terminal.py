@@ -11,7 +11,7 @@ _COUNTS: Final = ("waiting", "delayed", "held", "consumers", "done", "failures",
 
 def describe(queues: dict[str, Any]) -> Iterator[str]:
     """Yield the lines for a summary, as JSON has it."""
-    yield from queue_table(queues["listed"])
+    yield from queue_table(queues["listed"], is_deploying=queues.get("is_deploying", False))
     if len(queues["listed"]) < queues["total"]:
         yield (
             f"These are {len(queues['listed'])} of {queues['total']:,} queues. In all:"
@@ -22,19 +22,19 @@ def describe(queues: dict[str, Any]) -> Iterator[str]:
         yield f"All queues together are {warning}: {_format_size(queues)}."
 
 
-def queue_table(queues: Iterable[dict[str, Any]]) -> Iterator[str]:
-    """Yield the lines for some `Figures`, as JSON has them."""
+def queue_table(queues: Iterable[dict[str, Any]], *, is_deploying: bool = False) -> Iterator[str]:
+    """Yield the lines for some `Figures`, as JSON has them. See `QueueSummary.is_deploying`."""
     return table(
         ("queue", *_COUNTS, "oldest", "size", "trouble"),
-        [_format_row(figures) for figures in queues],
+        [_format_row(figures, is_deploying=is_deploying) for figures in queues],
     )
 
 
-def _format_row(figures: dict[str, Any]) -> list[object]:
+def _format_row(figures: dict[str, Any], *, is_deploying: bool) -> list[object]:
     troubles = []
     if warning := _describe_fullness(figures):
         troubles.append(warning)
-    if figures["waiting"] and not figures["consumers"]:
+    if figures["waiting"] and not figures["consumers"] and not is_deploying:
         troubles.append("no consumer")
     if figures["dead"]:
         troubles.append("dead letters")

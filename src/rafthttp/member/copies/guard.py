@@ -192,7 +192,8 @@ class CopyGuard:
             return self._control.withheld
         return (
             f"{self._raft.id} can apply no command: {too_old}. Start this release on all members,"
-            " or lower `oldest`. To deploy it one by one, begin with `rafthttp release pause`"
+            " or lower `oldest`. To deploy it one by one, begin with `rafthttp release pause"
+            " --drain`"
         )
 
     @property

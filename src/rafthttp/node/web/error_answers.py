@@ -10,7 +10,6 @@ from collections.abc import MutableMapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.http.messages import encoded_headers
 from rafthttp.interpreter.secrecy import hide_headers, reveal_headers
@@ -52,7 +51,7 @@ async def answer_error(apps: Sequence[Any], request: HTTPConnection, error: Exce
         body, media_type = answer.body(is_page)
         response = Response(body, media_type=media_type)
     response.status_code = answer.status
-    response.headers[ERROR_ID_HEADER] = answer.error_id
+    response.headers.update(answer.headers)
     return response
 
 

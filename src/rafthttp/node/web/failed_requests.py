@@ -2,7 +2,8 @@
 
 The status is 503 if no command of the whole request was or may be applied, so that the client may
 repeat the request. Otherwise it is 504. A reused key gets 422, because no repetition can succeed.
-The answer has a fixed text and an id; the log has the error.
+The answer has a fixed text and an id; the log has the error. The 503 of an operator's pause says
+that this is maintenance, and when to try again.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import sys
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
-from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
+from rafthttp.raft.errors import Outcome, PausedError, RaftError, RequestReusedError, describe_error
 from rafthttp.support.effects import Effects, current_effects
 from rafthttp.support.sentry import error_events
 
@@ -22,6 +23,9 @@ _TEXTS: Final = {
     503: "the service is unavailable; try again later",
     504: "the service is unavailable; the request may have taken effect",
 }
+_MAINTENANCE_TEXT: Final = "the service is paused for maintenance; try again shortly"
+_MAINTENANCE_RETRY_SECONDS: Final = 10
+"""A pause lasts as long as the restarts of a deployment, which is seldom less."""
 
 
 class ErrorAnswer(NamedTuple):
@@ -30,16 +34,35 @@ class ErrorAnswer(NamedTuple):
     status: int
     outcome: Outcome
     error_id: str
+    is_paused: bool = False
+    """Whether the error is a `PausedError`, whatever the status."""
+
+    @property
+    def text(self) -> str:
+        """The fixed text for a visitor."""
+        return _MAINTENANCE_TEXT if self._is_maintenance else _TEXTS[self.status]
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that the answer has with any body."""
+        headers = {ERROR_ID_HEADER: self.error_id}
+        if self._is_maintenance:
+            headers["Retry-After"] = str(_MAINTENANCE_RETRY_SECONDS)
+        return headers
+
+    @property
+    def _is_maintenance(self) -> bool:
+        return self.is_paused and self.status == 503
 
     def error_for_page(self, cause: RaftError) -> RaftError:
         """Return the error for a site's handler of all exceptions, which may show its text."""
-        error = RaftError(f"{_TEXTS[self.status]} (error id {self.error_id})", outcome=self.outcome)
+        error = RaftError(f"{self.text} (error id {self.error_id})", outcome=self.outcome)
         error.__cause__ = cause
         return error
 
     def body(self, is_page: bool) -> tuple[bytes, str]:
         """Return the body and its type: JSON, or a page for a site that has none of its own."""
-        text = _TEXTS[self.status]
+        text = self.text
         if is_page:
             page = (
                 f'<!doctype html>\n<html lang="en"><title>Error {self.status}</title>\n'
@@ -53,9 +76,11 @@ class ErrorAnswer(NamedTuple):
         self, headers: list[tuple[str, str]], is_page: bool, keeps_body: bool
     ) -> tuple[list[tuple[str, str]], bytes | None]:
         """Return the application's headers for this answer, and the body unless its own stays."""
-        dropped_names = (ERROR_ID_HEADER.lower(), *(() if keeps_body else _BODY_HEADERS))
+        dropped_names = [ERROR_ID_HEADER.lower(), *(() if keeps_body else _BODY_HEADERS)]
+        if self.is_paused:  # a 504 that corrects a 503 must not invite a retry
+            dropped_names.append("retry-after")
         fields = [field for field in headers if field[0].lower() not in dropped_names]
-        fields.append((ERROR_ID_HEADER, self.error_id))
+        fields += self.headers.items()
         if keeps_body:
             return fields, None
         body, media_type = self.body(is_page)
@@ -98,7 +123,8 @@ class Visit(Effects):
         else:
             status = 504
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
-        answer = ErrorAnswer(status, outcome, logged_id(describe_error(error), status))
+        error_id = logged_id(describe_error(error), status)
+        answer = ErrorAnswer(status, outcome, error_id, is_paused=isinstance(error, PausedError))
         if status != 422:
             error_events.report(error, answer.error_id)
         self._answered = error, answer

@@ -10,7 +10,6 @@ from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from rafthttp.host.passing import status_line
-from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.node.web.failed_requests import (
     Visit,
     current_visit,
@@ -125,5 +124,5 @@ def _answer_in_flask(app: Any, error: RaftError) -> Any:
     else:  # its first answer may have the error's text
         response = app.make_response(app.ensure_sync(general_handler)(answer.error_for_page(error)))
     response.status_code = answer.status
-    response.headers[ERROR_ID_HEADER] = answer.error_id
+    response.headers.update(answer.headers)
     return response

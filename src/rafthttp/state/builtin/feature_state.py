@@ -66,6 +66,10 @@ class FeatureState(StateMachine):
         """Return whether an operator's drain lets no `@node.task` or job begin."""
         return False
 
+    def is_deploying(self) -> bool:
+        """Return whether there is a pause or a drain, in which processes stop and start."""
+        return False
+
     def after_drain(self) -> None:
         """Let the work begin that a drain has kept waiting. An override calls `super()`."""
 

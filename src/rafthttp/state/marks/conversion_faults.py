@@ -17,7 +17,7 @@ def find_conversion_faults(fit: Comparison, version: int) -> Iterator[str]:
             if version == fit.active.version:
                 yield (
                     f"{place} has convert=, so the class needs `version = {version + 1}`. With"
-                    f" `rafthttp release pause`, write `version = oldest = {version + 1}`"
+                    f" `rafthttp release pause --drain`, write `version = oldest = {version + 1}`"
                 )
             for target in fit.marks_of(owner)[name].into or ():
                 if target in fit.parts[owner].matched:

@@ -36,7 +36,7 @@ _SWITCHED_ASSIGNMENT_SINCE: Final = (2, 12)
 
 _ADVICE: Final = (
     "To be safe, set `oldest` to this release's `version`, and deploy it after"
-    " `rafthttp release pause`"
+    " `rafthttp release pause` with `--drain`"
 )
 
 

@@ -79,17 +79,17 @@ def application_refusal(cause: str) -> str:
 def oldest_refusal(cause: str) -> str:
     """Return the text for a release whose `oldest` is too high for a command in the log."""
     return (
-        f"{application_refusal(cause)}. To deploy it as it is, run `rafthttp release pause` while"
-        " the members run the active release"
+        f"{application_refusal(cause)}. To deploy it as it is, run `rafthttp release pause"
+        " --drain` while the members run the active release"
     )
 
 
 def paused_error() -> PausedError:
     """Return the error for a command or a read that a pause refuses."""
     return PausedError(
-        "the application is paused for a release, and this attempt has done nothing. Try again"
-        " soon, with the same idempotency key if the call has one. The pause ends when the new"
-        " release is active, or with `rafthttp release resume`"
+        "the application is paused for a release, and this attempt has done nothing. This is"
+        " maintenance: try again soon, with the same idempotency key if the call has one. The pause"
+        " ends when the new release is active, or with `rafthttp release resume`"
     )
 
 

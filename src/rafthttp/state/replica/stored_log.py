@@ -252,7 +252,8 @@ def warn_of_half_a_pause(rules: ActiveRules, *, is_paused: bool) -> str | None:
     return (
         "this release has no code for the active version (`oldest`), and the cluster is not paused."
         " Unless all members start together, its reads take the earlier values for its own, and it"
-        " stops at the next command. To deploy it one by one, begin with `rafthttp release pause`"
+        " stops at the next command. To deploy it one by one, begin with `rafthttp release pause"
+        " --drain`. Until its activation, it begins no task or job"
     )
 
 

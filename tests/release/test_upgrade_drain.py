@@ -1,0 +1,131 @@
+"""Three real members take a drained release under load, and no deployment repeats a task."""
+
+from decimal import Decimal
+from typing import NamedTuple
+
+import pytest
+
+from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.library import FIRST_WITH_PAUSES, build
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+
+DRAIN = ("rafthttp", "release", "pause", "--drain")
+
+
+class Mail(NamedTuple):
+    order: int
+    euros: Decimal
+    sender: str
+
+
+class MailingCluster(TypedCluster):
+    """Members that run `applications/mailing_till.py`."""
+
+    def __init__(self, directory):
+        super().__init__(directory, module="mailing_till")
+
+    def mails(self):
+        path = self.directory / "mails"
+        lines = path.read_text().splitlines() if path.exists() else []
+        return [Mail(int(order), Decimal(euros), by) for order, euros, by in map(str.split, lines)]
+
+    def overview(self, member):
+        return self.request("GET", "/servers", member).json()
+
+    def drain(self, library, member):
+        """Returns the exit code and the output of `rafthttp release pause --drain`."""
+        program = self.spawn(library, member, *DRAIN)
+        wait_until(lambda: not program.running, "the command ends")
+        return program.stop(), program.output()
+
+    def noted_orders(self, member):
+        return self.read(member)["mailed"]["list"]
+
+
+def test_only_the_runs_of_a_leader_that_is_killed_in_the_drain_repeat(today, tmp_path):
+    slow_server = tmp_path / "slow-mail-server"
+    with MailingCluster(tmp_path) as till:
+        leader, follower, _ = till.members
+        till.start(today)
+        till.lead(leader)
+        with till.writing() as more_writes:
+            more_writes()
+            slow_server.touch()
+            earlier_count = len(till.mails())
+            wait_until(
+                lambda: len({mail.sender for mail in till.mails()[earlier_count:]}) == 3,
+                "each member runs a task",
+            )
+            command = till.spawn(today, follower, *DRAIN)
+            wait_until(lambda: "draining_since" in till.overview(follower), "the drain")
+            more_writes()  # commands still pass, and their tasks wait
+            till.lead(leader)
+            till.kill(leader)
+            mails_at_kill = till.mails()
+            wait_until(lambda: not command.running, "the command ends")
+            assert command.stop() == 4, command.output()
+            assert "The drain may go on" in command.output()
+
+            more_writes()
+            noted = till.noted_orders(follower)
+            interrupted = [
+                mail.order
+                for mail in mails_at_kill
+                if mail.sender == till.id(leader) and mail.order not in noted
+            ]
+            assert interrupted
+            slow_server.unlink()
+            till.start(today, leader)
+            wait_until(lambda: till.drain(today, follower)[0] == 0, "the repeated command succeeds")
+            assert till.mails() == mails_at_kill, "no task has begun since"
+            ended = [mail.order for mail in mails_at_kill if mail.order not in interrupted]
+            assert sorted(till.noted_orders(follower)) == sorted(ended)
+            # An order from just before the pause gets its answer, if need be by a retry.
+            wait_until(
+                lambda: till.read(follower)["count"] == len(till.acknowledged), "all answers"
+            )
+
+            till.edit({"HAS_EUROS = False": "HAS_EUROS = True"})
+            for member in till.members:
+                till.start(today, member)
+            assert "Active: release 2 (" in till.command_line(today, follower, "release", "wait")
+            more_writes()
+            till.wait_for_comparison()
+
+        orders = list(range(len(till.acknowledged)))
+        assert till.acknowledged == [order + 1 for order in orders], "each order has run once"
+        wait_until(lambda: len(till.noted_orders(follower)) >= len(orders), "all tasks end")
+        prices = {order: order + Decimal("0.25") for order in orders}
+        for member in till.members:
+            stored = till.read(member)["prices"]["dict"]
+            assert {order: Decimal(price["Decimal"]) for order, price in stored} == prices
+            assert sorted(till.noted_orders(member)) == orders
+        assert sorted(mail.order for mail in till.mails()) == sorted(orders + interrupted)
+        assert all(mail.euros == prices[mail.order] for mail in till.mails())
+        assert till.log_lines(DIFFERS) == []
+        assert till.log_lines("no process has the task") == []
+
+
+def test_no_drain_begins_while_a_member_has_the_release_before_drains(today, tmp_path):
+    with MailingCluster(tmp_path) as till:
+        first, second, last = till.members
+        till.start(build(FIRST_WITH_PAUSES))
+        till.start(today, first)
+        till.start(today, second)
+        causes = {first: "--drain needs raft-http 0.12", last: "raft-http, without drains"}
+        for leader, cause in causes.items():
+
+            def is_refused(leader=leader, cause=cause):
+                till.lead(leader)
+                code, text = till.drain(today, first)
+                assert code != 0, text
+                return cause in text
+
+            wait_until(is_refused, "a refusal that is not about an election")
+            till.write()
+        wait_until(lambda: len(till.noted_orders(first)) == 2, "tasks still run")
+        till.start(today, last)
+        till.wait_for_upgrade()
+        wait_until(lambda: till.drain(today, first)[0] == 0, "the drain")

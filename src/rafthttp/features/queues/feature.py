@@ -16,6 +16,7 @@ from rafthttp.features.feature import BatchTime, Counts, Family, Feature, Featur
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.queues import operations, records, report
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
+from rafthttp.features.queues.earlier_broadcasts import put_earlier_body_first
 from rafthttp.features.queues.fullness import FullnessWatch
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
@@ -169,6 +170,10 @@ class QueueFeature(Feature):
 
     def encode_change(self, change: operations.Operation, least_ns: int) -> bytes:
         """Return the log entry (`Feature.encode_change`)."""
+        if isinstance(change, operations.Publish) and change.topic.startswith(TOPIC_PREFIX):
+            fsm = self._cluster.fsm
+            fit = fsm.rules.of[fsm.application._prefix].fit
+            change = operations.Publish(change.topic, put_earlier_body_first(change.body, fit))
         is_of_consumer = isinstance(change, _CONSUMERS_CHANGES)
         command = QueueState.consume if is_of_consumer else QueueState.change_queues
         return self._cluster.fsm.encode(command, (least_ns, operations.encode(change)), {})[1]

@@ -29,7 +29,11 @@ from rafthttp.features.queues.earlier_arguments import EarlierArguments, Earlier
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
 from rafthttp.features.queues.replaced_enums import EnumReading, restore_unconverted
-from rafthttp.features.queues.retyped_parts import check_noted_types, note_earlier_types
+from rafthttp.features.queues.retyped_parts import (
+    check_later_defaults,
+    check_noted_types,
+    note_earlier_types,
+)
 from rafthttp.features.queues.running import claim_room
 from rafthttp.features.queues.task_versions import add_version, read_version, remove_version
 from rafthttp.raft.support.durations import Duration
@@ -142,12 +146,13 @@ class TaskSignature:
         """
         method = self.method
         earlier = self._find_earlier(fit, decimals)
+        version = read_version(body)
         enums = EnumReading({}, {})
         try:
             source, trees, kwargs, parts = unpack(remove_version(body))
             table = state_table if source == _SOURCE_COMMAND else method.table
             if earlier and source != _SOURCE_COMMAND:
-                enums = earlier.choose_enums(table, parts, read_version(body))
+                enums = earlier.choose_enums(table, parts, version)
                 table, parts = earlier.adapt(table, [trees, kwargs], parts, enums)
             elif earlier:
                 table = earlier.adapt_for_command(table, [trees, kwargs])
@@ -169,6 +174,8 @@ class TaskSignature:
         if enums.earlier:
             restore_unconverted(arguments, method.table, enums.earlier)
         check_noted_types(parts, method, self._types, arguments)
+        if fit is not None and version is not None and version > fit.describe().version:
+            check_later_defaults(parts, method, self._types, arguments)
         method.write(arguments, method.table, has_limits=source != _SOURCE_CHECKED)
         return astuple(method.bind(**arguments))
 

@@ -11,6 +11,8 @@ from itertools import chain, islice, takewhile
 from operator import call
 from typing import Final, TypeAlias, get_args
 
+from msgspec.structs import replace
+
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.feature import BatchTime, Counts, Family, Feature, Features
 from rafthttp.features.locks.feature import LockFeature
@@ -25,10 +27,12 @@ from rafthttp.features.queues.refusals import time_refused_ns
 from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, BroadcastBatch
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import TOPIC_PREFIX, ListenerLoop
+from rafthttp.features.queues.task_versions import remove_version
 from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.tasks import post
+from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import SessionRequest
@@ -225,6 +229,8 @@ class QueueFeature(Feature):
         least_ns, seconds = await self._features[CacheFeature].clock.for_change(seconds)
         if not self._cluster.has_version(records.TRACES_SINCE):  # some member could not read it
             operation, _ = operations.split_trace(operation)
+        if not self._cluster.has_version(TASK_VERSIONS_SINCE):
+            operation = _without_task_version(operation)
         entry = self.encode_change(operation, least_ns)
         applied = await self._cluster.calls.replicate(entry, seconds, session_request, None)
         return self.finish_change(operation, applied)
@@ -383,6 +389,15 @@ class QueueFeature(Feature):
     def metrics(self) -> Iterable[Family]:
         """Return the totals, and the figures of the queues."""
         return report.queue_metrics(self._state, time.time())
+
+
+def _without_task_version(operation: operations.Operation) -> operations.Operation:
+    """Return an operation whose task does not record the version of its writer."""
+    if isinstance(operation, operations.Timely):
+        return replace(operation, change=_without_task_version(operation.change))
+    if isinstance(operation, operations.Put) and operation.queue.startswith(QUEUE_PREFIX):
+        return replace(operation, body=remove_version(operation.body))
+    return operation
 
 
 def _has_values_of_application(operation: operations.Operation) -> bool:

@@ -51,6 +51,29 @@ def check_noted_types(
                 raise TypeError(f"a later release has changed the type of {class_name}.{name}")
 
 
+def check_later_defaults(
+    parts: Parts, method: Method, types: Types, arguments: Mapping[str, Any]
+) -> None:
+    """Raise `TypeError` if a later release has sent a default that this program's type lacks.
+
+    No earlier type is noted for a default. None is left out, since a release may simply allow it.
+    """
+    for class_name, used in parts.items():
+        kind = method.table.classes.get(class_name)
+        if kind is None or not is_validated(kind):
+            continue
+        known = types.classes[kind]
+        search = ObjectSearch([types], [kind])
+        holders = [holder for _, holder in search.find(method.roots(arguments))]
+        for name in known.kind.fields.keys() - used.keys():
+            own = Retyping.of(known.kind.fields[name], takes_enum_values=stores_enum_values(kind))
+            default = known.defaults.get(name)
+            for value in own.find_misfits([search.part_of(kind, one, name) for one in holders]):
+                is_own_default = type(value) is type(default) and value == default
+                if value is not None and not is_own_default and known.marks[name].was is None:
+                    raise TypeError(f"a later release has changed the type of {class_name}.{name}")
+
+
 @lru_cache(maxsize=256)
 def _find_earlier_types(kind: type) -> dict[str, str]:
     if not is_validated(kind):

@@ -64,7 +64,7 @@ _BODY_DEPENDENT_FIELDS: Final = frozenset(
 class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     """The queues, their consumers, and the position of the broadcasts."""
 
-    __slots__ = ("_ring", "_signatures")
+    __slots__ = ("_may_lack_tasks", "_ring", "_signatures")
 
     quiet_commands: ClassVar[Any] = ("change_queues",)
 

@@ -13,6 +13,7 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import QUEUE_PREFIX, SIGNATURE_ATTRIBUTE, TaskSignature
+from rafthttp.features.queues.declared_tasks import note_task
 from rafthttp.features.queues.runner import TaskRunner, WorkerWithCopy
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task
@@ -107,6 +108,7 @@ class TaskRegistry:
         if self._cluster is None:
             raise TypeError("tasks need a StateMachine; an FSM has no place for them in its log")
         state = self._cluster.state
+        machine = type(self._cluster.fsm.application)
         attempts = calls.check_number(attempts, "attempts", 1)
         concurrency = calls.check_number(concurrency, "concurrency", 1, records.HELD_MAX)
         seconds = timeout_of(timeout)
@@ -124,6 +126,7 @@ class TaskRegistry:
             task = Task(function, signature, attempts, seconds, concurrency)
             self._tasks_by_queue[QUEUE_PREFIX + task_name] = task
             state.declare_task(signature)
+            note_task(machine, signature)
             with suppress(AttributeError):  # a bound method is enqueued by its name
                 setattr(function, SIGNATURE_ATTRIBUTE, signature)
             return function

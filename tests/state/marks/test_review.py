@@ -1,6 +1,7 @@
 """A trial warns of each value that its release may misread, and fails where that is certain."""
 
 from dataclasses import dataclass, make_dataclass
+from datetime import date
 from decimal import Decimal
 from enum import Enum, IntEnum
 from typing import Annotated, Literal
@@ -272,6 +273,18 @@ def test_where_such_a_task_may_be_right_the_trial_only_warns(second, third, writ
 
     assert result.faults == []
     assert mentions(result.warnings, "a message waits for the task bill", BOTH_TYPES)
+
+
+def test_a_text_that_has_only_become_a_date_may_still_fit_the_next_converter():
+    def to_bytes(day: date) -> bytes:
+        return str(day).encode()
+
+    shop = Deployment(str)
+    shop.enqueue("2026-01-02")
+    shop.release(Annotated[date, Was(str, convert=date.fromisoformat)])
+
+    assert mentions(shop.release(Annotated[bytes, Was(date, convert=to_bytes)]), BOTH_TYPES)
+    assert shop.read_tasks() == [b"2026-01-02"]
 
 
 def test_a_mark_with_both_earlier_types_converts_the_cents_without_a_warning():

@@ -32,9 +32,17 @@ class ConverterProbe:
         self._earlier, self._present = retyping.kinds
         self._had_decimals = any(kind.annotation is Decimal for kind in flattened([self._earlier]))
 
-    def would_change(self, value: Any) -> bool:
-        """Return whether the converter gives a value an unequal result."""
-        return self._would_differ(value, value)
+    def would_revalue(self, value: Any) -> bool:
+        """Return whether the converter does more to a value than give it another type.
+
+        It does not if the result is equal, has the same text, or is a member with that value.
+        """
+        try:
+            result = self._retyping.convert(copy.deepcopy(value))
+            plain = result.value if isinstance(result, Enum) else result
+            return bool(plain != value) and str(plain) != str(value)
+        except Exception:  # noqa: BLE001 - see above
+            return False
 
     def is_mistaken(self, member: Enum, earlier: type[Enum]) -> bool:
         """Return whether the converter gives another result to the earlier member of this value."""
@@ -56,7 +64,7 @@ class ConverterProbe:
             return False
         is_whole_decimal = type(value) is int and self._had_decimals  # as in `Order(price=5)`
         is_earlier = is_whole_decimal or retyping.has_type(self._earlier, value, is_exact=False)
-        return is_earlier and self.would_change(value)
+        return is_earlier and self._would_differ(value, value)
 
     @cached_property
     def can_skip_wrongly(self) -> bool:

@@ -231,7 +231,7 @@ class Review:
         """Note whether a converter changes more than the type, for the trials of later releases."""
         if marks not in self._revaluing:
             converted = (value for value in values if not marked.is_present(value))
-            if any(map(self._probe(marked).would_change, converted)):
+            if any(map(self._probe(marked).would_revalue, converted)):
                 self._revaluing.add(marks)
 
     def check_marks(self) -> None:

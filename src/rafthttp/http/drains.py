@@ -1,7 +1,9 @@
-"""The answers about a drain, which lets no task or job begin before and during a pause."""
+"""An administrator's wait in a drain, which lets no task or job begin until its pause ends."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
@@ -11,6 +13,10 @@ DRAIN_SECONDS: Final = 60.0
 
 AFTER_DRAIN: Final = "after-drain "
 """With a drain's index, this is the body of a `release.pause` that needs that drain to go on."""
+
+_POLL_SECONDS: Final = 0.2
+_ENDLESS_SECONDS: Final = 5.0
+"""A drain waits only this long for a job without a schedule. Many such jobs never return."""
 
 
 class DrainProgress(msgspec.Struct, frozen=True):
@@ -38,3 +44,27 @@ class DrainedPause(msgspec.Struct, frozen=True):
 
     lines: list[str]
     unfinished_runs: list[str]
+
+
+async def wait_for_runs(
+    progress: DrainProgress, ask_again: Callable[[], Awaitable[DrainProgress]], seconds: float
+) -> DrainProgress:
+    """Ask about a drain until nothing runs, or the time is over. Return the last answer."""
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + seconds
+    endless_deadline = min(deadline, clock() + _ENDLESS_SECONDS)
+    while (progress.runs and clock() < deadline) or (
+        progress.endless_runs and clock() < endless_deadline
+    ):
+        await asyncio.sleep(_POLL_SECONDS)
+        progress = await ask_again()
+    return progress
+
+
+def describe_drain(progress: DrainProgress) -> list[str]:
+    """Return the sentences for an operator whose drain has come to its pause."""
+    lines = ["No task or job begins until a new release is active, or `rafthttp release resume`"]
+    if progress.endless_runs:
+        endless_runs = ", ".join(progress.endless_runs)
+        lines.append(f"Jobs without a schedule go on until their processes stop: {endless_runs}")
+    return lines

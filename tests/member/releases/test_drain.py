@@ -16,7 +16,7 @@ from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import ConfigError, MembershipError, Node, PausedError, Server
-from rafthttp.http import Administrator, administrator, dial_tcp, read_secrets
+from rafthttp.http import Administrator, dial_tcp, drains, read_secrets
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.operations import pauses
 from rafthttp.member.releases import pause
@@ -120,7 +120,7 @@ async def test_runs_that_do_not_end_in_time_are_named_and_the_cluster_is_paused(
 
 
 async def test_a_job_that_never_returns_is_named_and_fails_no_drain(shop, run, monkeypatch):
-    monkeypatch.setattr(administrator, "_ENDLESS_SECONDS", 0.3)
+    monkeypatch.setattr(drains, "_ENDLESS_SECONDS", 0.3)
     has_begun = asyncio.Event()
 
     def declare_job(node):

@@ -64,6 +64,13 @@ def test_the_schema_has_its_digest_and_its_commands():
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
+def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
+    class Counter(StateMachine):
+        count: int
+
+    assert TypedFSM(Counter, ClusterState).release == "1 (a53815)"
+
+
 def test_a_snapshot_has_its_bytes():
     assert crc32(snapshot_of(used_state())) == 0x8F1CB297
 

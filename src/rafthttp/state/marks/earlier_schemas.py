@@ -37,6 +37,9 @@ def with_earlier_parts(schema: Any, parts_of: PartsOf) -> Any:
     if not any(map(parts_of, classes_in(schema))):
         return None
     copied = _copy(schema)
+    definitions = {node["ref"]: node for node in _walk(copied) if type(node.get("ref")) is str}
+    for union in [node for node in _walk(copied) if node.get("type") == "tagged-union"]:
+        _give_earlier_tags(union, definitions, parts_of)
     found = [(node, kind) for node in _walk(copied) if (kind := _class_of(node)) is not None]
     for node, kind in found:
         parts = parts_of(kind)
@@ -89,6 +92,56 @@ def _fields_of(node: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
         node = node["schema"]
     fields = node["fields"]
     return list(fields.items()) if type(fields) is dict else [(one["name"], one) for one in fields]
+
+
+def _give_earlier_tags(
+    union: dict[str, Any], definitions: dict[str, Any], parts_of: PartsOf
+) -> None:
+    """Let a discriminated union find its classes by their earlier tags, and in a query by both."""
+    discriminator = union["discriminator"]
+    if callable(discriminator):
+        return
+    names = [discriminator] if isinstance(discriminator, str) else [one[0] for one in discriminator]
+    choices: dict[Any, Any] = {}
+    for tag, choice in union["choices"].items():
+        tags = []
+        for kind, field in _list_tag_fields(choice, names[0], definitions):
+            part = parts_of(kind).get(names[0])
+            if part is None or not part.is_retyped:
+                tags += [tag] if tag in _list_literals(field) else []
+            elif earlier := _list_literals(_build_schema(part.annotation, None)):
+                is_of_query = part.is_earlier is not None
+                tags += [*earlier, tag] if is_of_query else earlier
+            else:  # so the active release has no discriminator
+                union["choices"] = list(union["choices"].values())
+                union["type"] = "union"
+                return
+        for one in tags or [tag]:
+            choices.setdefault(one, choice)
+    union["choices"] = choices
+
+
+def _list_tag_fields(
+    choice: Any, name: str, definitions: dict[str, Any]
+) -> Iterator[tuple[type, dict[str, Any]]]:
+    """Yield the classes of a union's choice, which may be another union, with their tag's field."""
+    if isinstance(choice, tuple):  # it has a label
+        choice = choice[0]
+    if (kind := _class_of(choice)) is not None:
+        yield from ((kind, field) for own, field in _fields_of(choice) if own == name)
+    elif choice["type"] == "definition-ref" and choice["schema_ref"] in definitions:
+        yield from _list_tag_fields(definitions[choice["schema_ref"]], name, definitions)
+    elif "choices" in choice:
+        inner = choice["choices"]
+        for one in inner.values() if isinstance(inner, dict) else inner:
+            yield from _list_tag_fields(one, name, definitions)
+    elif "schema" in choice:  # a validator encloses it
+        yield from _list_tag_fields(choice["schema"], name, definitions)
+
+
+def _list_literals(schema: dict[str, Any]) -> list[Any]:
+    literals = [node for node in _walk(schema) if node.get("type") == "literal"]
+    return [value for node in literals for value in node["expected"]]
 
 
 def _replace(node: dict[str, Any], part: EarlierPart, kind: type) -> dict[str, Any]:

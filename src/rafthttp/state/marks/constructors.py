@@ -52,7 +52,9 @@ class EarlierConstructors:
         for kind, own in parts.items():
             for name, part in own.items():
                 known = fit.definition.types.classes[kind]
-                if _has_new_default(kind, known, name, part.default) and _can_switch(kind, name):
+                is_new = _has_new_default(kind, known, name, part.default)
+                is_new = is_new or _has_new_items(kind, known, name, part.default)
+                if is_new and _can_switch(kind, name):
                     self.defaults.setdefault(kind, {})[name] = part.default
         self._has_parts = any(parts.values())
         self._models = EarlierModels(parts, has_earlier_dumps=has_earlier_dumps)
@@ -144,6 +146,22 @@ def _has_new_default(kind: type, known: Class, name: str, earlier_default: Any) 
     if is_validated(kind) or issubclass(kind, dict):
         return False
     return not _is_same(earlier_default, known.defaults.get(name, NO_DEFAULT))
+
+
+def _has_new_items(kind: type, known: Class, name: str, earlier_default: Any) -> bool:
+    """Return whether a default is equal with other types inside, as `(0,)` and `(Decimal(0),)`."""
+    if is_validated(kind) or issubclass(kind, dict):
+        return False
+    return _list_types(earlier_default) != _list_types(known.defaults.get(name, NO_DEFAULT))
+
+
+def _list_types(value: Any) -> set[type]:
+    """Return the class of a value, and those of all values in its containers."""
+    if isinstance(value, dict):
+        return {type(value)}.union(*map(_list_types, value.items()))
+    if isinstance(value, list | tuple | set | frozenset):
+        return {type(value)}.union(*map(_list_types, value))
+    return {type(value)}
 
 
 def _constructor_name(kind: type) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Collection, Iterator
+from decimal import Decimal
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -19,11 +20,17 @@ from rafthttp.state.encoding.part_places import Place, type_tags
 from rafthttp.state.marks.constructors import keeps_new_default
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.mentions import READING_ALL, MentionSearch
+from rafthttp.state.marks.part_conversion import stores_enum_values
 from rafthttp.state.marks.pending_parts import find_all_parts
+from rafthttp.state.marks.probing import ConverterProbe
+from rafthttp.state.marks.pydantic_switches import find_validating_classes
+from rafthttp.state.marks.retyping import Retyping
 from rafthttp.state.marks.shapes import Shapes
+from rafthttp.state.values.annotations.admission import INEXACT_TYPES
 from rafthttp.state.values.annotations.declared import is_validated, pydantic_config
 from rafthttp.state.values.annotations.kinds import changes_type
 from rafthttp.state.values.annotations.marks import NO_MARKS
+from rafthttp.state.values.annotations.search import flattened
 from rafthttp.state.values.records import is_model
 
 _DUMPING: Final = READING_ALL - {"getattr", "attrgetter"} | {"repr"}
@@ -47,6 +54,7 @@ class Gap(Enum):
     DUMPED_NAMES = "a dump has other names than in the active release"
     SENT_KEYS = "an old task or subscriber lacks that key in a dictionary from new code"
     WHOLE_NUMBER = "a whole number counts as the earlier unit, also if new code passes it"
+    BOTH_TYPES = "a value that fits both types passes unconverted between old and new code"
     NO_CONVERTER = "a query builds or dumps the new type, and nothing converts the value"
     BY_MSGSPEC = "msgspec builds the new type or default"
     BY_ATTRS = "the converter or validator of attrs is that of the new type"
@@ -116,6 +124,10 @@ class _GapSearch:
         has_other_unit = mark is not None and mark.convert is not float
         if has_other_unit and ".int" in earlier - present and ".float" in present:
             yield _Finding(Gap.WHOLE_NUMBER, label)
+        by_value = isinstance(place.holder, type) and stores_enum_values(place.holder)
+        retyping = Retyping.of(part.kind, takes_enum_values=by_value)
+        if any(_fits_both_types(marked) for marked, _ in retyping.find_marked([])):
+            yield _Finding(Gap.BOTH_TYPES, label)
 
     def _find_in_libraries(self, kind: type, name: str, label: str) -> Iterator[_Finding]:
         """Yield the ways in which msgspec and attrs give an attribute its new type."""
@@ -142,6 +154,7 @@ class _GapSearch:
         if self._classes[kind].marks[name].conversion is None:
             uses = _PARSING_BY_PYDANTIC | _DUMPING_BY_PYDANTIC
             uses |= {kind.__name__} if is_validated(kind) else set()
+            uses |= {outer.__name__ for outer in find_validating_classes(kind)}
             uses |= {name} if checks_assignment else set()
             if methods := self._find_methods(uses, has_commands=False):
                 yield _Finding(Gap.NO_CONVERTER, label, methods)
@@ -194,6 +207,16 @@ class _GapSearch:
             for name, method in definition.methods.items()
             if method.is_query or name in self._fit.active.commands
         }
+
+
+def _fits_both_types(marked: Retyping) -> bool:
+    """Return whether old and new code accept one value, and mean different things by it."""
+    probe = ConverterProbe(marked)
+    earlier, present = ([one.annotation for one in flattened([kind])] for kind in marked.kinds)
+    if Decimal in earlier and int in present and probe.would_revalue(Decimal(1)):
+        return True  # a task takes a whole number for a `Decimal`
+    has_stand_in = any(wide in earlier and narrow in present for wide, narrow in INEXACT_TYPES)
+    return has_stand_in or probe.can_skip_wrongly
 
 
 def _has_early_dataclasses() -> bool:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
+import copy
+from contextlib import suppress
+from typing import Any, TypeAlias
 
 from rafthttp.state.encoding.part_places import Place
 from rafthttp.state.marks.earlier_schemas import EarlierPart
@@ -60,10 +62,23 @@ def find_all_parts(fit: Fit, shapes: Shapes | None) -> PartsByClass:
                 is_pending = any(_is_same_mark(name, marks.was, *other) for other in pending_marks)
             if is_pending and (changes_type(part.kind) or names_default(part)):
                 annotation = earlier_annotation(part.kind.annotation)
-                default = possible_defaults(part)[0]
+                default = _infer_default(kind, part)
                 earlier = EarlierPart(annotation, default, changes_type(part.kind))
                 parts.setdefault(kind, {})[name] = earlier
     return parts
+
+
+def _infer_default(kind: type, part: Typed) -> Any:
+    """Return the earlier default of a part, which no record of the cluster can confirm."""
+    likeliest = possible_defaults(part)[0]
+    if names_default(part) or part.default is NO_DEFAULT:
+        return likeliest
+    retyping = Retyping.of(part.kind, takes_enum_values=stores_enum_values(kind))
+    earlier, _ = retyping.kinds
+    if not retyping.has_type(earlier, likeliest, is_exact=False):
+        with suppress(Exception):  # `back` need not be written for this value
+            return retyping.to_earlier(copy.deepcopy(part.default), {})
+    return likeliest
 
 
 def _is_same_mark(name: str, mark: Was, other_name: str, other: Was | None) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import copy
 import functools
 import inspect
+from collections.abc import Collection
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final
@@ -61,12 +62,8 @@ class EarlierModels:
         """Give a switch to each class that exists. Later models get theirs at their first use."""
         _extend_pydantic()
         for kind in _list_classes():
-            if _VALIDATOR in vars(kind) and not _has_switches(kind):
-                if kind not in _INNER_CLASSES:
-                    schema = vars(kind).get("__pydantic_core_schema__")
-                    _INNER_CLASSES[kind] = WeakSet(classes_in(schema))
-                if any(map(self.parts_of, _INNER_CLASSES[kind])):
-                    _add_switches(kind)
+            if not _has_switches(kind) and any(map(self.parts_of, _find_inner_classes(kind))):
+                _add_switches(kind)
 
     def parts_of(self, kind: type) -> dict[str, EarlierPart]:
         """Return the earlier parts of a class, which may only share a base with a stored one."""
@@ -196,6 +193,19 @@ class _ModelMethod:
 
 
 _SWITCHES: Final = {_VALIDATOR: _ValidatorSwitch, _SERIALIZER: _SerializerSwitch}
+
+
+def find_validating_classes(kind: type) -> list[type]:
+    """Return the classes of pydantic that validate objects of a class, which may be among them."""
+    return [outer for outer in _list_classes() if kind in _find_inner_classes(outer)]
+
+
+def _find_inner_classes(kind: type) -> Collection[type]:
+    if _VALIDATOR not in vars(kind):
+        return ()
+    if kind not in _INNER_CLASSES:
+        _INNER_CLASSES[kind] = WeakSet(classes_in(vars(kind).get("__pydantic_core_schema__")))
+    return _INNER_CLASSES[kind]
 
 
 def _has_switches(kind: type) -> bool:

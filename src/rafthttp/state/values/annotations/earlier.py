@@ -70,8 +70,30 @@ def possible_defaults(part: Typed) -> list[Any]:
                 possible.append(value)
     possible += equal_values(part.default, annotation)
     if type(part.default) in (*_CONTAINERS, *_SCALARS) and not part.default:
-        return [*possible, *empty_values(part), part.default]
-    return [*possible, part.default, *empty_values(part)]
+        possible += [*empty_values(part), part.default]
+    else:
+        possible += [part.default, *empty_values(part)]
+    # These come last, because an activation may store the first one, and its log is replayed.
+    return possible + _find_others_by_back(part.default, was)
+
+
+def _find_others_by_back(default: Any, was: Was) -> list[Any]:
+    """Return what `back` makes of None, or of the items, values or keys of a container."""
+    if was.back is None:
+        return []
+    default = copy.deepcopy(default)
+    found = []
+    with suppress(Exception):
+        if default is None:
+            found.append(was.back(None))
+        elif type(default) in (list, tuple, set, frozenset):
+            found.append(type(default)(map(was.back, default)))
+        elif type(default) is dict:
+            found.append({key: was.back(item) for key, item in default.items()})
+    with suppress(Exception):
+        if type(default) is dict:
+            found.append({was.back(key): item for key, item in default.items()})
+    return found
 
 
 def equal_values(value: Any, annotation: Any) -> list[Any]:

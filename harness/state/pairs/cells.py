@@ -1,14 +1,14 @@
 """`Cell`, and the samples of all cells."""
 
-import itertools
-import random
 from typing import NamedTuple
 
-from harness.state.pairs.changes import CHANGES
+from harness.state.pairs.changes import DEFAULTS, LISTED_CHANGES, build_change
 from harness.state.pairs.classes import CLASSES
+from harness.state.pairs.retypings import CONTAINERS, RETYPINGS
+from harness.state.pairs.sampling import Matrix
 
-ROLES = ("stored", "only returned", "in a union")
-USES = ("build", "parse", "assign", "compare", "copy", "dump")
+ROLES = ("stored", "only returned", "in a union", "its tag changes")
+USES = ("build", "parse", "assign", "compare", "copy", "dump", "wrap", "wrap and dump")
 PLACES = ("command", "query", "task", "subscriber")
 CALLERS = ("old", "new")
 
@@ -18,11 +18,15 @@ class Cell(NamedTuple):
 
     Attributes:
         kind: of the class `Order`.
-        role: if it is "only returned", no field or command names the class.
+        role: if it is "only returned", no field or command names the class. With "its tag changes",
+            the changed attribute is the discriminator of a union.
         change: that the new program makes to it.
-        use: what both programs do with an order.
+        use: what both programs do with an order. To "wrap" it is to put it into another model.
         place: where they do that.
         caller: the release of the process that calls, enqueues or publishes.
+        container: of a retyped value.
+        default: of a retyped attribute.
+        value: the position of the retyping's value that the caller gives.
     """
 
     kind: str
@@ -31,41 +35,70 @@ class Cell(NamedTuple):
     use: str
     place: str
     caller: str
+    container: str = "plain"
+    default: str = "no default"
+    value: int = 0
 
     def __str__(self):
-        return "-".join(self).replace(" ", "_")
+        return "-".join(map(str, self)).replace(" ", "_")
 
     @property
     def is_message(self):
         """Whether the use runs outside of the state machine."""
         return self.place in ("task", "subscriber")
 
+    @property
+    def has_union(self):
+        """Whether an order is one of two classes."""
+        return self.role in ("in a union", "its tag changes")
 
-def list_cells():
-    """Return all cells. A typed dictionary has no default to change."""
-    choices = itertools.product(CLASSES, ROLES, CHANGES, USES, PLACES, CALLERS)
-    return [
-        cell
-        for cell in map(Cell._make, choices)
-        if not (cell.kind == "typed dictionary" and CHANGES[cell.change].is_about_default)
-    ]
+    def is_possible(self):
+        """Return whether the libraries allow both programs."""
+        kind = CLASSES[self.kind]
+        if self.use == "wrap and dump" and self.kind in ("attrs", "struct"):
+            return False
+        if self.change in LISTED_CHANGES:
+            has_default = self.kind == "typed dictionary" and build_change(self).is_about_default
+            is_plain = (self.container, self.default, self.value) == ("plain", "no default", 0)
+            return is_plain and not has_default and self.role != "its tag changes"
+        retyping = RETYPINGS[self.change]
+        if self.container == "optional" and "None" in retyping.old + retyping.new:
+            return False
+        if retyping.merges and self.caller == "new" and self.value == 0:
+            return False  # no old call stands for it
+        if self.role == "its tag changes":
+            are_literals = retyping.old.startswith("Literal") and retyping.new.startswith("Literal")
+            if not (are_literals and kind.has_discriminator and self.container == "plain"):
+                return False
+        if self.default == "no default":
+            return True
+        if retyping.merges and self.default in ("converted default", "unused default"):
+            return False  # `back` cannot find the earlier default
+        if self.default == "another default" and self.container != "plain":
+            return False  # only the mark of a whole attribute names a default
+        return self.kind != "typed dictionary" and CONTAINERS[self.container].is_immutable
+
+    def list_combinations(self):
+        """Return the choices that act together, so that pairs of them are not enough."""
+        use = "" if self.is_message else self.use
+        combinations = [(self.kind, self.change, use)]
+        if not self.is_message:
+            combinations.append((self.change, self.default, self.value, self.caller))
+            combinations.append((self.kind, self.role, use, self.place))
+        return combinations
 
 
-def sample_cells(seed, count):
-    """Return some cells at random."""
-    return random.Random(seed).sample(list_cells(), count)  # noqa: S311 - no secret
-
-
-def cover_choices(seed):
-    """Return cells that have each pair of choices, and each use of each class under each change."""
-    cells = list_cells()
-    random.Random(seed).shuffle(cells)  # noqa: S311 - no secret
-    covered = set()
-    chosen = []
-    for cell in cells:
-        combinations = set(itertools.combinations(enumerate(cell), 2))
-        combinations.add((cell.kind, cell.change, "" if cell.is_message else cell.use))
-        if not combinations <= covered:
-            covered |= combinations
-            chosen.append(cell)
-    return chosen
+CELLS = Matrix(
+    Cell,
+    (
+        CLASSES,
+        ROLES,
+        [*LISTED_CHANGES, *RETYPINGS],
+        USES,
+        PLACES,
+        CALLERS,
+        CONTAINERS,
+        DEFAULTS,
+        (0, 1),
+    ),
+)

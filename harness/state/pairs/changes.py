@@ -1,7 +1,12 @@
-"""The changes that a release makes to the class `Order`, as source text."""
+"""The changes that a release makes to the class `Order`, as source text.
+
+A change of a type is not listed, but built: from a retyping, a container, a default and a value.
+"""
 
 import ast
 from typing import NamedTuple
+
+from harness.state.pairs.retypings import CONTAINERS, RETYPINGS, declare_enum
 
 
 class Side(NamedTuple):
@@ -50,27 +55,7 @@ class Change(NamedTuple):
     is_about_default: bool = False
 
 
-def _enum(name, *values):
-    return f"class {name}(Enum):\n" + "".join(f"    {one.upper()} = {one!r}\n" for one in values)
-
-
 _CENTS = Side(("price: int",), "price=450", "900")
-_EUROS = """
-def to_euros(cents): return Decimal(cents) / 100
-def to_cents(euros): return int(euros * 100)
-Price = Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)]
-"""
-_IN_EUROS = Side(("price: Price",), "price=Decimal('4.5')", "Decimal(9)", _EUROS)
-_FLOATS = """
-def to_euros(cents): return cents / 100
-def to_cents(euros): return round(euros * 100)
-Price = Annotated[float, Was(int, convert=to_euros, back=to_cents)]
-"""
-_DAYS = """
-def to_day(text): return date.fromisoformat(text)
-def to_text(day): return day.isoformat()
-Day = Annotated[date, Was(str, convert=to_day, back=to_text)]
-"""
 _SPLIT = """
 def split(name): return name.partition(" ")[::2]
 def join(first, last): return f"{first} {last}".strip()
@@ -81,28 +66,15 @@ _STATUS = Side(
     ("status: Status",),
     "status=Status.OPEN",
     "Status.DONE",
-    _enum("Status", "open", "held", "done"),
+    declare_enum("Status", OPEN="open", DONE="done"),
 )
-_SECOND_ENUM = f"""
-{_enum("Status", "open", "waiting", "done")}
-{_enum("OldStatus", "open", "held", "done")}
-def to_new(old): return Status(old.value.replace("held", "waiting"))
-def to_old(new): return OldStatus(new.value.replace("waiting", "held"))
-Marked = Annotated[Status, Was(OldStatus, convert=to_new, back=to_old)]
-"""
-_TEXT_TO_ENUM = f"""
-{_enum("Status", "open", "done")}
-def to_member(text): return Status(text)
-def to_text(member): return member.value
-Marked = Annotated[Status, Was(str, convert=to_member, back=to_text)]
-"""
-_NONE_TO_ZERO = """
-def to_euros(cents): return Decimal(cents or 0) / 100
-def to_cents(euros): return int(euros * 100) or None
-Price = Annotated[Decimal, Was(int | None, convert=to_euros, back=to_cents)]
+
+DEFAULTS = ("no default", "converted default", "unused default", "another default", "first default")
+"""The default is the value that is used, or the other one. With "another default", the old one is
+the value that is used, and the new one the other. With "first default", only the new class has one.
 """
 
-CHANGES = {
+LISTED_CHANGES = {
     "add": Change(
         _CENTS,
         _CENTS._replace(attributes=("price: int", "is_paid: bool = False")),
@@ -121,25 +93,6 @@ CHANGES = {
         ),
         "dict(price=price, fax=fax)",
         marked="fax",
-    ),
-    "int to Decimal": Change(_CENTS, _IN_EUROS, "dict(price=to_euros(price))"),
-    "int to float": Change(
-        _CENTS, Side(("price: Price",), "price=4.5", "9.0", _FLOATS), "dict(price=to_euros(price))"
-    ),
-    "str to date": Change(
-        Side(("day: str",), "day='2026-01-02'", "'2026-03-04'"),
-        Side(("day: Day",), "day=date(2026, 1, 2)", "date(2026, 3, 4)", _DAYS),
-        "dict(day=to_day(day))",
-    ),
-    "items of a list": Change(
-        Side(("prices: list[int]",), "prices=[450]", "[900, 50]"),
-        Side(
-            ("prices: list[Price]",),
-            "prices=[Decimal('4.5')]",
-            "[Decimal(9), Decimal('0.5')]",
-            _EUROS,
-        ),
-        "dict(prices=list(map(to_euros, prices)))",
     ),
     "type by a migration": Change(
         _CENTS,
@@ -171,39 +124,15 @@ CHANGES = {
         "dict(fax=fax)",
         is_about_default=True,
     ),
-    "type and default": Change(
-        _CENTS._replace(attributes=("price: int = 500",)),
-        _IN_EUROS._replace(attributes=("price: Price = Decimal(5)",)),
-        "dict(price=to_euros(price))",
-        is_about_default=True,
-    ),
     "add an enum value": Change(
         _STATUS,
-        _STATUS._replace(declarations=_enum("Status", "open", "held", "done", "lost")),
-        "dict(status=Status(status.value))",
-    ),
-    "rename an enum value": Change(
-        _STATUS,
-        _STATUS._replace(attributes=("status: Marked",), declarations=_SECOND_ENUM),
-        "dict(status=to_new(status))",
-    ),
-    "str to enum": Change(
-        Side(("status: str",), "status='open'", "'done'"),
-        Side(("status: Marked",), "status=Status.OPEN", "Status.DONE", _TEXT_TO_ENUM),
-        "dict(status=to_member(status))",
+        _STATUS._replace(
+            declarations=declare_enum("Status", OPEN="open", DONE="done", LOST="lost")
+        ),
+        "dict(status=Status(getattr(status, 'value', status)))",
     ),
     "allow None": Change(
         _CENTS, _CENTS._replace(attributes=("price: int | None",)), "dict(price=price)"
-    ),
-    "type beside None": Change(
-        Side(("price: int | None = None",), "price=450", "None"),
-        Side(("price: Price | None = None",), "price=Decimal('4.5')", "None", _EUROS),
-        "dict(price=None if price is None else to_euros(price))",
-    ),
-    "None to a value": Change(
-        Side(("price: int | None",), "price=None", "900"),
-        Side(("price: Price",), "price=Decimal(0)", "Decimal(9)", _NONE_TO_ZERO),
-        "dict(price=to_euros(price))",
     ),
     "default from None": Change(
         Side(("fax: str | None = None",), "fax='12'", "None"),
@@ -217,3 +146,40 @@ CHANGES = {
         is_about_default=True,
     ),
 }
+
+
+def build_change(cell):
+    """Return the change of a cell."""
+    if cell.change in LISTED_CHANGES:
+        return LISTED_CHANGES[cell.change]
+    retyping = RETYPINGS[cell.change]
+    container = CONTAINERS[cell.container]
+    pairs = [tuple(map(container.value.format, pair)) for pair in retyping.values]
+    if cell.container == "optional":
+        pairs[1] = ("None", "None")
+    old, new = pairs[cell.value]
+    other_old, other_new = pairs[1 - cell.value]
+    old_default, new_default = {
+        "no default": ("", ""),
+        "converted default": (f" = {old}", f" = {new}"),
+        "unused default": (f" = {other_old}", f" = {other_new}"),
+        "another default": (f" = {old}", f" = {other_new}"),
+        "first default": ("", f" = {new}"),
+    }[cell.default]
+    named_default = retyping.in_new_program(old) if cell.default == "another default" else ""
+    return Change(
+        Side(
+            (f"price: {container.annotation.format(retyping.old)}{old_default}",),
+            f"price={old}",
+            other_old,
+            retyping.old_classes,
+        ),
+        Side(
+            (f"price: {container.annotation.format('Price')}{new_default}",),
+            f"price={new}",
+            other_new,
+            retyping.declare(default=named_default),
+        ),
+        f"dict(price={container.converted.format('convert')})",
+        is_about_default=cell.default in ("converted default", "another default"),
+    )

@@ -35,6 +35,13 @@ CLASSES = {
         "order.model_dump_json()",
         "Order.model_validate(values)",
     ),
+    "model with enum values": ClassKind(
+        "class {}(BaseModel, use_enum_values=True, validate_default=True):",
+        "Order(**dict(order) | values)",
+        "order.model_dump_json()",
+        "Order.model_validate(values)",
+        is_frozen=True,
+    ),
     "pydantic dataclass": ClassKind(
         "@pydantic.dataclasses.dataclass(config=dict(validate_assignment=True))\nclass {}:",
         _REPLACE,
@@ -62,6 +69,6 @@ CLASSES = {
         has_discriminator=False,
     ),
     "typed dictionary": ClassKind(
-        "class {}(TypedDict):", "order | values", "json.dumps(order, default=str)"
+        "class {}(TypedDict):", "order | values", "json.dumps(order, default=str, skipkeys=True)"
     ),
 }

@@ -3,12 +3,14 @@
 import warnings
 from typing import NamedTuple
 
-from harness.state.pairs.changes import CHANGES
-from harness.state.pairs.programs import loaded
+from harness.state.pairs.changes import build_change
+from harness.state.pairs.programs import loaded, write_program
+from harness.state.pairs.values import carry, with_types
 from harness.state.typed_members import Members
 from rafthttp.client.invocation import Invocation
 from rafthttp.features.queues.arguments import TaskSignature, build_command_put
 from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
+from rafthttp.features.queues.task_versions import add_version
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
 from rafthttp.state.marks.caller_class import CallerClass
 from rafthttp.state.replica.stored_log import list_warnings
@@ -38,7 +40,10 @@ class _RefusedError(Exception):
 
 def judge(cell):
     """Run a cell, with one copy of each program, while the old one is active."""
-    with loaded(cell, is_new=False) as old, loaded(cell, is_new=True) as new:
+    with (
+        loaded("old_shop", write_program(cell, is_new=False)) as old,
+        loaded("new_shop", write_program(cell, is_new=True)) as new,
+    ):
         pair = _Pair(cell, old, new)
         try:
             named = pair.start()
@@ -58,7 +63,7 @@ def judge(cell):
 class _Pair:
     def __init__(self, cell, old, new):
         self._cell = cell
-        self._change = CHANGES[cell.change]
+        self._change = build_change(cell)
         self._old = old
         self._new = new
         self._caller = new if cell.caller == "new" else old
@@ -131,9 +136,8 @@ class _Pair:
             table = member.fsm.rules.of[""].compared
             put = build_command_put(table, "receive", member.state.items, {}, 0, None, 0, None)
             self._receive(put.body, old)
-        self._receive(
-            TaskSignature("receive", self._caller.receive).write([sent], {}), self._caller
-        )
+        body = TaskSignature("receive", self._caller.receive).write([sent], {})
+        self._receive(add_version(body, self._caller.Shop.version), self._caller)
 
     def _receive(self, body, shape):
         """Let a process of each release read and use an order that has the shape of a program."""
@@ -163,8 +167,11 @@ class _Pair:
         """Compare what a program has with the value of the old program, in the former's shape."""
         expected = _view(self._old, old_value)
         if program is self._new and not isinstance(old_value, bool | str):
-            values = {name: value for name, (_, value) in expected.items()}
-            expected = _with_types(self._new.converted(**values))
+            values = {name: self._old.get(old_value, name) for name in self._old.NAMES}
+            values = self._new.converted(**carry(values, self._new))
+            if self._cell.kind == "model with enum values" and type(found) is program.Order:
+                values = dict(program.Order(tag="order", **values))
+            expected = _with_types({name: values[name] for name in program.NAMES})
         if _view(program, found) != expected:
             raise _DifferenceError(f"{reader} has {found!r}, and the old program {old_value!r}")
 
@@ -176,8 +183,4 @@ def _view(program, result):
 
 
 def _with_types(values):
-    """Add the type of each value, since `Decimal(900)` equals 900."""
-    return {
-        name: (list(map(type, value)) if isinstance(value, list) else type(value), value)
-        for name, value in values.items()
-    }
+    return {name: with_types(value) for name, value in values.items()}

@@ -9,15 +9,15 @@ import textwrap
 from contextlib import contextmanager
 from types import ModuleType
 
-from harness.state.pairs.changes import CHANGES
+from harness.state.pairs.changes import build_change
 from harness.state.pairs.classes import CLASSES
 
-_IMPORTS = """
+IMPORTS = """
 import copy, dataclasses, json
-from datetime import date
+from datetime import UTC, date, datetime
 from decimal import Decimal
-from enum import Enum
-from typing import Annotated, Literal, NamedTuple, NotRequired
+from enum import Enum, IntEnum, StrEnum
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 import attrs, msgspec, pydantic
 from pydantic import BaseModel, Field, TypeAdapter
 from typing_extensions import TypedDict
@@ -29,6 +29,7 @@ _PROGRAM = """
 {classes}
 Item = {item}
 Stored = {stored}
+{parcel}
 NAMES = {names}
 SAME = {own_same}
 OTHER = {own_other}
@@ -77,22 +78,29 @@ _MIGRATION = """
         self.items = [{} for order in self.items]
 """
 
-_RESULTS = {"compare": "bool", "dump": "str"}
+_PARCEL = """
+class Parcel(BaseModel, arbitrary_types_allowed=True):
+    content: Item
+"""
+
+_RESULTS = {"compare": "bool", "dump": "str", "wrap and dump": "str"}
 
 
 def write_program(cell, *, is_new):
     """Return the source of one program."""
-    change = CHANGES[cell.change]
+    change = build_change(cell)
     kind = CLASSES[cell.kind]
     side = change.new if is_new else change.old
     is_stored = cell.role != "only returned"
     name = side.names[0]
-    classes = _declare(cell.kind, "Order", side.attributes)
+    classes = declare_class(cell.kind, "Order", side.attributes)
     first = "self.items[0]"
     if cell.role == "in a union":
-        classes += _declare(cell.kind, "Gift", ("note: str",))
+        classes += declare_class(cell.kind, "Gift", ("note: str",))
+    if cell.role == "its tag changes":
+        classes += declare_class(cell.kind, "Gift", (f'{name}: Literal["gift"]',))
     if not is_stored:
-        classes += _declare("dataclass", "Kept", side.attributes).replace('"kept"', '"order"')
+        classes += declare_class("dataclass", "Kept", side.attributes).replace('"kept"', '"order"')
         first = f"Order(tag='order', {name}=self.items[0].{name})"
     store = "self.items.append(result)"
     if cell.use in _RESULTS:
@@ -104,6 +112,7 @@ def write_program(cell, *, is_new):
         classes=classes,
         item=_item_type(cell),
         stored="Item" if is_stored else "Kept",
+        parcel=_PARCEL if cell.use.startswith("wrap") else "",
         names=side.names,
         own_same=side.first_value,
         own_other=side.other,
@@ -126,10 +135,11 @@ def write_program(cell, *, is_new):
         source += (
             f"\ndef converted({', '.join(change.old.names)}):\n    return {change.converted}\n"
         )
-    return _IMPORTS + source
+    return IMPORTS + source
 
 
-def _declare(kind, name, attributes):
+def declare_class(kind, name, attributes):
+    """Return the declaration of a class, which also has the attribute `tag`."""
     lines = [f'tag: Literal["{name.lower()}"]']
     for line in attributes:
         declaration, has_default, _ = line.rpartition(" = ")
@@ -150,10 +160,11 @@ def _list_defaults(side):
 
 
 def _item_type(cell):
-    if cell.role != "in a union":
+    if not cell.has_union:
         return "Order"
     if CLASSES[cell.kind].has_discriminator:
-        return 'Annotated[Order | Gift, Field(discriminator="tag")]'
+        tag = "price" if cell.role == "its tag changes" else "tag"
+        return f'Annotated[Order | Gift, Field(discriminator="{tag}")]'
     return "Order | Gift"
 
 
@@ -162,13 +173,19 @@ def _write_use(cell, name):
     kind = CLASSES[cell.kind]
     place = f"order[{name!r}]" if cell.kind == "typed dictionary" else f"order.{name}"
     value = f"get(order, {name!r})"
-    keywords = "" if CHANGES[cell.change].is_about_default else f"{name}={value}"
+    keywords = "" if build_change(cell).is_about_default else f"{name}={value}"
+    if cell.role == "its tag changes" and cell.use == "parse":  # a default is no tag
+        keywords = f"{name}={value}"
     match cell.use:
+        case "wrap":
+            return "return Parcel(content=order).content"
+        case "wrap and dump":
+            return "return Parcel(content=order).model_dump_json()"
         case "build":
             return f"return Order(tag='order', {keywords})"
         case "parse":
             parse = kind.parse
-            if cell.role == "in a union" and kind.has_discriminator:
+            if cell.has_union and kind.has_discriminator:
                 parse = "TypeAdapter(Item).validate_python(values)"
             return f"values = dict(tag='order', {keywords})\nreturn {parse}"
         case "assign" if not kind.is_frozen:
@@ -181,12 +198,12 @@ def _write_use(cell, name):
 
 
 @contextmanager
-def loaded(cell, *, is_new):
-    """Import one program of a cell, as a module."""
-    module = ModuleType("new_shop" if is_new else "old_shop")
-    sys.modules[module.__name__] = module
+def loaded(name, source):
+    """Import a program, as a module."""
+    module = ModuleType(name)
+    sys.modules[name] = module
     try:
-        exec(write_program(cell, is_new=is_new), vars(module))  # noqa: S102 - written above
+        exec(source, vars(module))  # noqa: S102 - written by this package
         yield module
     finally:
-        del sys.modules[module.__name__]
+        del sys.modules[name]

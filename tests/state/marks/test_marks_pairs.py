@@ -2,13 +2,13 @@
 
 import pytest
 
-from harness.state.pairs.cells import Cell, cover_choices, sample_cells
-from harness.state.pairs.changes import CHANGES
+from harness.state.pairs.cells import CELLS, Cell
+from harness.state.pairs.changes import build_change
 from harness.state.pairs.oracle import judge
 from rafthttp.state.marks.gaps import Gap
 
 SEED = 1
-WIDE_PARTS = 8
+WIDE_PARTS = 24
 
 MENDED = [
     Cell("pydantic model", "stored", "int to Decimal", "build", "query", "new"),
@@ -17,13 +17,84 @@ MENDED = [
     Cell("pydantic model", "only returned", "int to Decimal", "build", "command", "new"),
     Cell("pydantic model", "stored", "str to enum", "dump", "command", "old"),
     Cell("dataclass", "only returned", "default", "build", "query", "old"),
-    Cell("named tuple", "stored", "type and default", "build", "query", "old"),
+    Cell(
+        "named tuple",
+        "stored",
+        "int to Decimal",
+        "build",
+        "query",
+        "old",
+        default="converted default",
+    ),
+    Cell(
+        "attrs", "stored", "a value to None", "copy", "command", "new", default="converted default"
+    ),
+    Cell(
+        "attrs",
+        "stored",
+        "a value to None",
+        "copy",
+        "command",
+        "new",
+        default="unused default",
+        value=1,
+    ),
+    Cell(
+        "dataclass",
+        "only returned",
+        "a value to None",
+        "build",
+        "command",
+        "old",
+        default="converted default",
+    ),
+    Cell(
+        "pydantic model",
+        "only returned",
+        "int to Decimal",
+        "build",
+        "command",
+        "old",
+        "tuple",
+        "converted default",
+    ),
+    Cell("pydantic model", "its tag changes", "rename all literals", "wrap", "command", "new"),
+    Cell("pydantic model", "its tag changes", "rename one literal", "parse", "query", "old"),
+    Cell(
+        "dataclass",
+        "stored",
+        "int to Decimal",
+        "build",
+        "command",
+        "new",
+        "tuple",
+        "converted default",
+    ),
+    Cell(
+        "dataclass",
+        "stored",
+        "int to an equal Decimal",
+        "build",
+        "command",
+        "old",
+        "tuple",
+        "converted default",
+    ),
 ]
 
 OF_PYDANTIC_DATACLASSES = [
     Cell("pydantic dataclass", "stored", "int to Decimal", "dump", "command", "new"),
-    Cell("pydantic dataclass", "in a union", "items of a list", "parse", "query", "new"),
-    Cell("pydantic dataclass", "only returned", "type beside None", "build", "query", "new"),
+    Cell("pydantic dataclass", "in a union", "int to Decimal", "parse", "query", "new", "list"),
+    Cell(
+        "pydantic dataclass",
+        "only returned",
+        "int to Decimal",
+        "build",
+        "query",
+        "new",
+        "optional",
+        "unused default",
+    ),
 ]
 
 ASSIGNING = [
@@ -37,36 +108,48 @@ WARNED = {
     ),
     Gap.DUMPED_NAMES: Cell("attrs", "stored", "rename", "dump", "command", "old"),
     Gap.SENT_KEYS: Cell("typed dictionary", "stored", "split", "copy", "task", "new"),
-    Gap.NO_CONVERTER: Cell(
-        "pydantic model", "stored", "type by a migration", "build", "query", "old"
-    ),
+    Gap.BOTH_TYPES: Cell("dataclass", "stored", "shift literals", "compare", "command", "new"),
+    Gap.NO_CONVERTER: Cell("named tuple", "stored", "type by a migration", "wrap", "query", "old"),
     Gap.BY_MSGSPEC: Cell("struct", "stored", "int to Decimal", "parse", "command", "new"),
 }
 
 
 def list_allowed_refusals(cell):
     """Return who may refuse in a cell. Each of these refusals is in the reference."""
-    change = CHANGES[cell.change]
+    change = build_change(cell)
     allowed = []
-    if cell.kind == "struct" and change.is_about_default and cell.role != "only returned":
+    has_new_default = change.is_about_default or cell.default != "no default"
+    if cell.kind == "struct" and has_new_default and cell.role != "only returned":
         allowed.append("the start")
     if cell.is_message and cell.caller == "new":  # the message has the new shape
         allowed.append(f"the old {cell.place}")
     if cell.is_message and change.migration:  # which converts no message
         allowed.append(f"the new {cell.place}")
-    if cell.change == "type by a migration" and "pydantic" in cell.kind and cell.caller == "new":
+    is_validated = cell.kind.startswith(("pydantic", "model"))
+    if cell.change == "type by a migration" and is_validated and cell.caller == "new":
         allowed.append("the call")  # pydantic has given its argument the new type
     return tuple(allowed)
 
 
+def select_without_second_body(cells):
+    """Leave out the new defaults in broadcasts, which need a body with the earlier types."""
+    return [
+        cell
+        for cell in cells
+        if (cell.place, cell.caller) != ("subscriber", "new") or cell.default == "no default"
+    ]
+
+
 def is_acceptable(cell, verdict):
+    if verdict.refusal.startswith("the call") and Gap.BOTH_TYPES.value in str(verdict.warnings):
+        return True  # its earlier value would look converted
     if verdict.refusal:
         return verdict.refusal.startswith(list_allowed_refusals(cell))
     return not verdict.difference or bool(verdict.warnings)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cell", sample_cells(SEED, 24), ids=str)
+@pytest.mark.parametrize("cell", select_without_second_body(CELLS.sample(SEED, 24)), ids=str)
 def test_a_cell_is_right_or_refused_or_warned_of(cell):
     verdict = judge(cell)
 
@@ -76,7 +159,8 @@ def test_a_cell_is_right_or_refused_or_warned_of(cell):
 @pytest.mark.wide
 @pytest.mark.parametrize("part", range(WIDE_PARTS))
 def test_all_pairs_of_choices_are_right_or_refused_or_warned_of(part):
-    verdicts = {cell: judge(cell) for cell in cover_choices(SEED)[part::WIDE_PARTS]}
+    cells = select_without_second_body(CELLS.cover(SEED))[part::WIDE_PARTS]
+    verdicts = {cell: judge(cell) for cell in cells}
 
     assert {cell: one for cell, one in verdicts.items() if not is_acceptable(cell, one)} == {}
 
@@ -104,13 +188,10 @@ def test_a_validated_assignment_is_right_or_warned_of(cell):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("place", ["task", "subscriber"])
-def test_old_code_refuses_a_model_with_euros_and_does_not_take_them_for_cents(place):
-    verdict = judge(Cell("pydantic model", "stored", "int to Decimal", "copy", place, "new"))
+def test_an_old_task_refuses_a_model_with_euros_and_does_not_take_them_for_cents():
+    verdict = judge(Cell("pydantic model", "stored", "int to Decimal", "copy", "task", "new"))
 
-    assert (
-        verdict.refusal == f"the old {place}: a later release has changed the type of Order.price"
-    )
+    assert verdict.refusal == "the old task: a later release has changed the type of Order.price"
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import pytest
 
-from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of
+from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of, to_euros
 from harness.state.typed_members import Members
 from rafthttp import Removed, Was, migration
 from rafthttp.features.queues.arguments import TaskSignature, write_body
@@ -190,7 +190,8 @@ def test_a_broadcast_without_a_way_back_is_sent_with_one_warning(back, cause, ca
 
 
 def test_an_old_subscriber_does_not_take_euros_for_cents():
-    body = write_broadcast(make_dataclass(Price)(Decimal(5)))
+    without_back = Annotated[Decimal, Was(int, convert=to_euros)]
+    body = write_broadcast(make_dataclass(without_back)(Decimal(5)))
     with pytest.raises(TypeError, match="price"):
         build_value_reader(make_dataclass(int))(body)
 

@@ -514,7 +514,7 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
         _log.warning("%s: %s", raft.id, warning)
     of_tasks = find_stranded(typed.fsm, is_brief=True)
     of_tasks += warn_of_task_marks(typed.fsm, is_brief=True)
-    for fault in of_tasks + list_warnings(rules):
+    for fault in [*dict.fromkeys(of_tasks), *list_warnings(rules)]:
         _log.warning("%s: %s", raft.id, fault)
 
 

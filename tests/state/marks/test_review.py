@@ -390,16 +390,46 @@ def test_without_a_trial_the_start_warns_of_the_marks_of_a_task(old, value, new,
     assert mentions(warn_of_task_marks(fsm, is_brief=True), "the task bill", advice)
 
 
-def test_a_subscriber_warns_once_of_cents_from_two_releases_ago(caplog):
-    read_value = build_value_reader(InMoney)
-    read_value(write_broadcast(Decimal(5)))
+FirstTier = Enum("Tier", {"SILVER": "silver", "GOLD": "gold"})
+SecondTier = Enum("Tier", {"GOLD": "gold", "PLATINUM": "platinum"})
+TierName = Annotated[str, Was(SecondTier, convert=lambda tier: tier.name)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "right", "doubtful", "cause"),
+    [
+        (InMoney, Decimal(5), 450, "lacks the type in its mark"),
+        (Annotated[str, Was(float, convert=str)], 4.5, 450, "lacks the type in its mark"),
+        (TierName, SecondTier.GOLD, FirstTier.GOLD, "lacks the type in its mark"),
+        (Plan, "silver", "gold", "has both the earlier and the new type"),
+    ],
+    ids=["cents", "cents as a float", "a replaced enum", "both types"],
+)
+def test_a_subscriber_warns_once_of_a_value_that_it_may_misread(
+    kind, right, doubtful, cause, caplog
+):
+    read_value = build_value_reader(make_dataclass("Order", [("price", kind)]))
+    order = make_dataclass("Order", [("price", type(doubtful))])
+    plain = make_dataclass("Order", [("price", type(right))])
+    read_value(write_broadcast(plain(right)))
     assert caplog.messages == []
 
     for _ in range(2):
-        read_value(write_broadcast(450))
+        read_value(write_broadcast(order(doubtful)))
 
     (warning,) = caplog.messages
-    assert warning.startswith("value has a value in a broadcast that lacks the type in its mark")
+    assert warning.startswith(f"Order.price has a value in a broadcast that {cause}")
+
+
+@pytest.mark.parametrize("member", FirstTier)
+def test_the_start_also_warns_of_an_enum_from_two_changes_of_a_parameter_ago(member):
+    shop = Deployment(FirstTier)
+    shop.enqueue(member, "view")
+    fsm = shop.members.first.fsm
+
+    fsm.cluster.declare_task(make_task(TierName))
+
+    assert mentions(warn_of_task_marks(fsm, is_brief=True), "an earlier change", BOTH_TYPES)
 
 
 def test_the_activation_keeps_the_warnings_until_the_next_one():

@@ -15,8 +15,7 @@ import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from enum import Enum
-from functools import cache, cached_property, lru_cache
+from functools import cache, cached_property, lru_cache, partial
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
@@ -35,6 +34,7 @@ from rafthttp.features.queues.retyped_parts import (
     note_earlier_types,
 )
 from rafthttp.features.queues.running import claim_room
+from rafthttp.features.queues.subscriber_warnings import SubscriberWarnings
 from rafthttp.features.queues.task_versions import add_version, read_version, remove_version
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.context import DecimalSettings
@@ -78,8 +78,8 @@ _COMMAND_HEAD: Final = bytes([_MSGPACK_ARRAY_OF_FOUR, _SOURCE_COMMAND])
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 """`enqueue` takes these keywords itself, so it cannot pass them to a task."""
 
-InspectFor: TypeAlias = Callable[[Mapping[type, type[Enum]]], Inspect]
-"""Returns what looks at the values of a message, given its `EnumReading.namesakes`."""
+InspectFor: TypeAlias = Callable[[EnumReading], Inspect]
+"""Returns what looks at the values of a message, given how its enums are read."""
 
 
 class TaskSignature:
@@ -94,6 +94,10 @@ class TaskSignature:
         self._types = Types()
         self._earlier: tuple[Fit | None, DecimalSettings | None, EarlierArguments] | None = None
         """What adapts messages under the latest rules."""
+        self._inspect_broadcast: InspectFor | None = None
+        if is_subscriber:
+            warnings = SubscriberWarnings()
+            self._inspect_broadcast = lambda enums: partial(warnings.check, enums.strangers)
 
     @cached_property
     def method(self) -> Method:
@@ -146,8 +150,9 @@ class TaskSignature:
         """
         method = self.method
         earlier = self._find_earlier(fit, decimals)
+        inspect_for = inspect_for or self._inspect_broadcast
         version = read_version(body)
-        enums = EnumReading({}, {})
+        enums = EnumReading({}, {}, set())
         try:
             source, trees, kwargs, parts = unpack(remove_version(body))
             table = state_table if source == _SOURCE_COMMAND else method.table
@@ -163,14 +168,16 @@ class TaskSignature:
         except EarlierTypeError:
             raise
         except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
-            raise TypeError(f"the message cannot be read: {error}") from error
+            places = " or ".join(earlier.unrecorded)
+            hint = places and f". It may be from before an earlier change of {places}"
+            raise TypeError(f"the message cannot be read: {error}{hint}") from error
         if earlier:
             kwargs = earlier.rename_arguments(kwargs)
         method.bound(args, kwargs)  # raises if an argument is missing or unknown
         arguments = method.given(args, kwargs)
         if earlier:
             with watch.around(method.table, arguments) if watch else nullcontext():
-                earlier.convert(arguments, inspect_for and inspect_for(enums.namesakes))
+                earlier.convert(arguments, inspect_for and inspect_for(enums))
         if enums.earlier:
             restore_unconverted(arguments, method.table, enums.earlier)
         check_noted_types(parts, method, self._types, arguments)
@@ -185,14 +192,21 @@ class TaskSignature:
         """Raise `EarlierTypeError` if a message of any task has an object with an earlier type."""
         source, trees, kwargs, parts = unpack(remove_version(body))
         earlier = self._find_earlier(fit)
-        enums = EnumReading({}, {})
+        enums = EnumReading({}, {}, set())
         if source == _SOURCE_COMMAND:
             table = earlier.adapt_for_command(fit.table, [trees, kwargs])
         else:
             enums = earlier.choose_enums(fit.definition.table, parts, read_version(body))
             table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts, enums)
         values = _read_known(table, [trees, list(kwargs.values())])
-        earlier.convert({"values": values}, inspect_for and inspect_for(enums.namesakes))
+        earlier.convert({"values": values}, inspect_for and inspect_for(enums))
+
+    def list_unrecorded(self, fit: Fit) -> list[str]:
+        """Return the task's parts with `convert` of which the cluster has no record."""
+        try:
+            return self._find_earlier(fit).unrecorded
+        except (NameError, TypeError):  # of its annotations; the start of the tasks reports that
+            return []
 
     def _find_earlier(
         self, fit: Fit | None, decimals: DecimalSettings | None = None

@@ -44,10 +44,12 @@ class EnumReading(NamedTuple):
     Attributes:
         earlier: for each name by which its writer has meant an earlier enum, that enum.
         namesakes: for each enum that it is read with although an earlier one fits, too, that one.
+        strangers: the earlier enums that it is read with, although its writer had other members.
     """
 
     earlier: dict[str, type[Enum]]
     namesakes: dict[type, type[Enum]]
+    strangers: set[type]
 
 
 class ReplacedEnums:
@@ -78,7 +80,7 @@ class ReplacedEnums:
 
     def choose(self, table: ClassTable, parts: Parts, version: int | None) -> EnumReading:
         """Decide for each name in a message. `version` is that of its writer, if it is known."""
-        reading = EnumReading({}, {})
+        reading = EnumReading({}, {}, set())
         for name, used in parts.items() if self._replacements else ():
             named: Any = table.classes.get(name)
             fitting = [
@@ -98,6 +100,11 @@ class ReplacedEnums:
                 reading.earlier[name] = best.earlier
             elif rating == own_rating and not is_dated:
                 reading.namesakes[named] = best.earlier
+        for name, used in parts.items():
+            kind: Any = reading.earlier.get(name) or table.classes.get(name)
+            is_earlier = any(one.earlier is kind for one in self._replacements)
+            if is_earlier and used.get(ALL_MEMBERS) not in (None, checksum_members(kind)):
+                reading.strangers.add(kind)
         return reading
 
 

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from rafthttp.features.queues.arguments import (
     QUEUE_PREFIX,
     TaskSignature,
-    collect_types,
     is_written_by_command,
 )
 from rafthttp.features.queues.earlier_arguments import EarlierTypeError
 from rafthttp.features.queues.records import Message
+from rafthttp.features.queues.replaced_enums import EnumReading
 from rafthttp.features.queues.task_versions import read_version
 from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
@@ -60,7 +59,7 @@ class WaitingTasks:
         """Without a trial, a review is only for the tasks that have converters of their own."""
         if review is not None and not review.is_trial:
             self._reviewed_queues = {
-                queue for queue, signature in signatures.items() if _has_converters(signature, fit)
+                queue for queue, signature in signatures.items() if signature.list_unrecorded(fit)
             }
         self._numbers: dict[_Finding, list[int]] = {}
 
@@ -82,10 +81,11 @@ class WaitingTasks:
         concerns: list[Concern] = []
         version = read_version(message.body)
 
-        def inspect_for(namesakes: Mapping[type, type[Enum]]) -> Inspect:
+        def inspect_for(enums: EnumReading) -> Inspect:
             assert self._review is not None, "only then is it passed"
             is_command = is_written_by_command(message.queue, message.body)
-            origin = Origin(version, is_command, self._may_be_new(message), namesakes)
+            may_be_new = self._may_be_new(message)
+            origin = Origin(version, is_command, may_be_new, enums.namesakes, enums.strangers)
             return self._review.inspect_task(origin, concerns)
 
         fit = self._fit
@@ -102,8 +102,10 @@ class WaitingTasks:
             concerns.append(Concern(f"{error}{'' if is_dead else _OR_RUN}", is_fault))
         except Exception as error:  # noqa: BLE001 - also of `for_tasks`; the text may have data
             misfit = f"the arguments do not fit it ({type(error).__name__})"
-            cause = "" if review is None else review.explain_unreadable(version)
-            if signature is not None and cause:
+            cause = ""
+            if review is not None and signature is not None:
+                cause = review.explain_unreadable(version, signature.list_unrecorded(fit))
+            if cause:
                 concerns.append(Concern(f"{misfit}: mark the change. Or {cause}", is_fault=True))
             elif signature is not None and not is_dead:
                 concerns.append(Concern(f"{misfit}: mark the change{_OR_RUN}", is_fault=True))
@@ -139,19 +141,6 @@ class WaitingTasks:
             task = queue.removeprefix(QUEUE_PREFIX)
             text = f"{waiting} for the task {task}, and {concern.text} ({example})"
             yield Concern(text, concern.is_fault)
-
-
-def _has_converters(signature: TaskSignature, fit: Fit) -> bool:
-    """Return whether a task has a mark with `convert` on a parameter or a class of its own."""
-    try:
-        arguments = signature.method.arguments
-    except (NameError, TypeError):  # the start of the tasks reports that
-        return False
-    types = collect_types(tuple(argument.kind.annotation for argument in arguments.values()))
-    all_marks = [argument.marks for argument in arguments.values()]
-    for kind in types.classes.keys() - fit.definition.types.classes.keys():
-        all_marks += types.classes[kind].marks.values()
-    return any(marks.conversion for marks in all_marks)
 
 
 def _take_anything(values: Any) -> None:

@@ -12,7 +12,7 @@ otherwise warns (ADR 28). The sentences have no data of the state.
 from __future__ import annotations
 
 import decimal
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -32,14 +32,15 @@ from rafthttp.state.values.packing import SCALARS
 _WARNINGS_MAX: Final = 20
 """The activation has the warnings, and a cluster may have thousands of tasks."""
 
-_SKIPPED: Final = (
+SKIPPED: Final = (
     "that has both the earlier and the new type. It looks converted, although convert= would change"
     ' it. Give the part a new name, as for a new unit: Removed(into="NEW_NAME", convert=...)'
 )
-_WAIT_OR_DECLARE: Final = (
-    "Wait until such tasks have run, or declare both earlier types, as in"
-    " Was(int | Decimal, convert=...), and convert the earliest, too"
+DECLARE_BOTH: Final = (
+    "declare both earlier types, as in Was(int | Decimal, convert=...), and convert the earliest,"
+    " too"
 )
+_WAIT_OR_DECLARE: Final = f"Wait until such tasks have run, or {DECLARE_BOTH}"
 _TOO_OLD: Final = (
     f"that may be from before an earlier change, and lack the type in its mark. {_WAIT_OR_DECLARE}"
 )
@@ -63,12 +64,14 @@ class Origin(NamedTuple):
         is_command: whether it was a command.
         may_be_new: whether it may have had the release that is tried.
         namesakes: for each enum that it may have meant another one by, that earlier enum.
+        strangers: the earlier enums that read its members, although it had other ones.
     """
 
     version: int | None
     is_command: bool
     may_be_new: bool
     namesakes: _Namesakes
+    strangers: Collection[type]
 
 
 class Review:
@@ -126,17 +129,21 @@ class Review:
                 name = self._name(place)
                 is_fault = self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
-                self.concerns.append(Concern(f"{name} has a stored value {_SKIPPED}", is_fault))
+                self.concerns.append(Concern(f"{name} has a stored value {SKIPPED}", is_fault))
 
     def _name(self, place: Place) -> str:
         if isinstance(place.holder, str):
             return self._fit.name_part(place.holder, place.name)
         return str(place)
 
-    def explain_unreadable(self, version: int | None) -> str:
-        """Return why a task with this version may be unreadable, or nothing if no mark tells."""
+    def explain_unreadable(self, version: int | None, unrecorded: Iterable[str]) -> str:
+        """Return why a task with this version may be unreadable, or nothing if no mark tells.
+
+        `unrecorded` names the task's parts with a converter whose releases are not known.
+        """
         changes = self._history.list_changed_again()
         names = [self._name(place) for place, change in changes if _may_precede(version, change)]
+        names += unrecorded
         if not names:
             return ""
         places = " or ".join(sorted(names))
@@ -176,7 +183,7 @@ class Review:
                 is_old = change is not None and not origin.may_be_new
                 is_fault = is_old and self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
-                concerns.append(Concern(f"{name} has a value {_SKIPPED}", is_fault))
+                concerns.append(Concern(f"{name} has a value {SKIPPED}", is_fault))
 
     def _find_skipped(
         self, marked: Retyping, values: list[Any], namesakes: _Namesakes
@@ -210,7 +217,8 @@ class Review:
         for value in values:
             if marked.has_type(earlier, value, is_exact=True):
                 # An enum or a `Literal` may have had the same value with another meaning.
-                if may_precede and value is not None and self._probe(marked).has_one_listing:
+                is_listed = value is not None and self._probe(marked).has_one_listing
+                if is_listed and (may_precede or type(value) in origin.strangers):
                     yield False
             elif not marked.is_present(value):
                 mark = marked.mark or marks.conversion
@@ -247,7 +255,7 @@ class Review:
                             places.setdefault(marked.mark, []).append(fit.name_part(owner, name))
         for mark, names in places.items():
             if mark not in self._skipping_marks:
-                self.concerns.append(Concern(f"{' and '.join(names)} can have a value {_SKIPPED}"))
+                self.concerns.append(Concern(f"{' and '.join(names)} can have a value {SKIPPED}"))
 
     def list_faults(self) -> list[str]:
         """Return the concerns by which the trial fails."""

@@ -222,7 +222,7 @@ def warn_of_task_marks(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
         return []
     review = Review(fit, fsm.cluster.paused_at_ns)
     concerns = fsm.cluster.find_concerns(fit, is_brief=is_brief, review=review)
-    return [concern.text for concern in concerns if not concern.is_fault]
+    return [concern.text for concern in concerns]
 
 
 def list_warnings(rules: ActiveRules) -> list[str]:

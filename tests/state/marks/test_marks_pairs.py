@@ -5,6 +5,7 @@ import pytest
 from harness.state.pairs.cells import CELLS, Cell
 from harness.state.pairs.changes import build_change
 from harness.state.pairs.oracle import judge
+from harness.state.pairs.retypings import RETYPINGS
 from rafthttp.state.marks.gaps import Gap
 
 SEED = 1
@@ -121,7 +122,9 @@ def list_allowed_refusals(cell):
     has_new_default = change.is_about_default or cell.default != "no default"
     if cell.kind == "struct" and has_new_default and cell.role != "only returned":
         allowed.append("the start")
-    if cell.is_message and cell.caller == "new":  # the message has the new shape
+    has_mark = cell.change in RETYPINGS and cell.kind != "typed dictionary"  # a `dict` has none
+    has_way_back = cell.place == "subscriber" and has_mark
+    if cell.is_message and cell.caller == "new" and not has_way_back:  # it has the new shape
         allowed.append(f"the old {cell.place}")
     if cell.is_message and change.migration:  # which converts no message
         allowed.append(f"the new {cell.place}")
@@ -129,15 +132,6 @@ def list_allowed_refusals(cell):
     if cell.change == "type by a migration" and is_validated and cell.caller == "new":
         allowed.append("the call")  # pydantic has given its argument the new type
     return tuple(allowed)
-
-
-def select_without_second_body(cells):
-    """Leave out the new defaults in broadcasts, which need a body with the earlier types."""
-    return [
-        cell
-        for cell in cells
-        if (cell.place, cell.caller) != ("subscriber", "new") or cell.default == "no default"
-    ]
 
 
 def is_acceptable(cell, verdict):
@@ -149,7 +143,7 @@ def is_acceptable(cell, verdict):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cell", select_without_second_body(CELLS.sample(SEED, 24)), ids=str)
+@pytest.mark.parametrize("cell", CELLS.sample(SEED, 24), ids=str)
 def test_a_cell_is_right_or_refused_or_warned_of(cell):
     verdict = judge(cell)
 
@@ -159,8 +153,7 @@ def test_a_cell_is_right_or_refused_or_warned_of(cell):
 @pytest.mark.wide
 @pytest.mark.parametrize("part", range(WIDE_PARTS))
 def test_all_pairs_of_choices_are_right_or_refused_or_warned_of(part):
-    cells = select_without_second_body(CELLS.cover(SEED))[part::WIDE_PARTS]
-    verdicts = {cell: judge(cell) for cell in cells}
+    verdicts = {cell: judge(cell) for cell in CELLS.cover(SEED)[part::WIDE_PARTS]}
 
     assert {cell: one for cell, one in verdicts.items() if not is_acceptable(cell, one)} == {}
 

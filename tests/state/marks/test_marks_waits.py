@@ -78,23 +78,22 @@ UNNAMED_RESULTS = [
 
 
 def select_reviewed(waits):
-    """Leave out the cells in which neither a trial, a start nor a subscriber notices a wrong value.
+    """Leave out the cells with two changes in which nothing names the mark of a wrong value.
 
-    No trial sees a broadcast, or a mark that the state lacks. Only the value's type is checked
-    there, and that hides its age if the type has returned, is a replaced enum, or overlaps.
+    No trial sees a broadcast, or a mark that the state lacks. There, a value hides its age if its
+    type has returned or overlaps, and a lost member of an enum raises an error without the mark.
     """
     return [wait for wait in waits if not _is_unnoticed(wait)]
 
 
 def _is_unnoticed(wait):
     is_own_mark = wait.holder == "only the parameter"
-    if wait.place == "broadcast" and is_own_mark and has_both_types(wait):
-        return True
     if wait.releases == "one" or not (wait.place == "broadcast" or is_own_mark):
         return False
-    if wait.place == "broadcast" and wait.retyping == "int to float":
+    if wait.releases == "then to a related type":
         return True
-    return wait.releases == "then to a related type" or bool(RETYPINGS[wait.retyping].earlier)
+    is_lost_member = bool(RETYPINGS[wait.retyping].earlier) and wait.value == 0
+    return wait.place == "broadcast" and (is_lost_member or has_both_types(wait))
 
 
 def is_unavailable(wait, outcome):
@@ -139,8 +138,7 @@ def test_a_value_of_both_types_outside_of_a_class_is_right_or_refused_or_warned_
         for name, retyping in RETYPINGS.items()
         if retyping.relation != "distinct"
     ]
-    possible = select_reviewed(filter(Wait.is_possible, waits))
-    outcomes = {wait: judge_wait(wait, TODAY) for wait in possible}
+    outcomes = {wait: judge_wait(wait, TODAY) for wait in waits if wait.is_possible()}
 
     assert {wait: one for wait, one in outcomes.items() if not is_acceptable(wait, one)} == {}
 

@@ -1,7 +1,7 @@
 """A converter's result is stored as its class would hold it, and its failure can be found."""
 
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, IntEnum
 from typing import Annotated, Literal
 
 import pydantic
@@ -91,6 +91,31 @@ def test_that_also_holds_for_a_part_with_a_new_name():
     shop.release(model(status=(moved, None), state=(Status | None, None)))
 
     assert shop.state.values[0].state == "solved"
+
+
+@pytest.mark.parametrize("validates_default", [False, True])
+def test_the_value_of_a_removed_default_member_is_no_write(validates_default):
+    old_level = IntEnum("OldLevel", {"LOW": 1, "HIGH": 2})
+    level = IntEnum("Level", {"LOW": 1, "NORMAL": 2, "HIGH": 3})
+    moved = Annotated[
+        old_level, Removed(into="rank", convert=lambda one: level[old_level(one).name])
+    ]
+    first = model(level=(old_level, ...))
+    second = pydantic.create_model(
+        "Order",
+        __config__={"use_enum_values": True, "validate_default": validates_default},
+        level=(moved, old_level.LOW),
+        rank=(level, level.LOW),
+    )
+    shop = Deployment(first)
+    shop.enqueue(first(level=old_level.LOW))
+    shop.enqueue(first(level=old_level.HIGH))
+    shop.release(second)
+
+    for order in [*shop.read_tasks(), second.model_validate_json(second(rank=2).model_dump_json())]:
+        shop.store(order)
+
+    assert [order.rank for order in shop.state.values] == [level.LOW, level.HIGH, level.NORMAL]
 
 
 def test_the_activation_of_an_earlier_version_is_replayed_with_the_member(monkeypatch):

@@ -299,6 +299,26 @@ def test_a_mark_with_both_earlier_types_converts_the_cents_without_a_warning():
     assert shop.read_tasks() == [Money(Decimal("4.5"))] * 2
 
 
+@pytest.mark.parametrize(("writer", "is_fault"), [("command", True), ("client", False)])
+def test_it_is_not_enough_to_declare_both_types_for_a_converter_of_euros(writer, is_fault):
+    shop = Deployment(int)
+    shop.enqueue(450, writer)
+    shop.release(Euros)
+
+    result = shop.try_release(Annotated[Money, Was(int | Decimal, convert=to_money)])
+
+    assert mentions(result.faults if is_fault else result.warnings, "the task bill", BOTH_TYPES)
+
+
+def test_a_move_that_nothing_carries_out_is_warned_of_in_a_backup_without_a_pause():
+    shop = Deployment(make_dataclass("Order", [("name", str, "")]))
+    moved = Annotated[str, Removed(into="contact")]
+
+    result = shop.try_release(make_dataclass("Order", [("name", moved, ""), ("contact", str, "")]))
+
+    assert mentions(result.warnings, "Order.name has Removed(into=...), but its values would be")
+
+
 def test_a_task_from_between_the_changes_is_converted_without_a_warning():
     shop = Deployment(int)
     shop.store(1)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Iterator, Mapping, Sized
+from enum import Enum
 from typing import Any, Final
 
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.part_conversion import stores_enum_values
 from rafthttp.state.values.annotations.kinds import Kind
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.annotations.search import ObjectSearch, Roots, rename_keys
@@ -29,6 +31,7 @@ class RemovedParts:
         fields: the names of such fields.
         attributes: by class, the names of such attributes.
         search: finds the objects of these classes.
+        by_first_rules: whether the active version is from before `EXACT_CONVERSIONS_SINCE`.
     """
 
     def __init__(self, fit: Fit) -> None:
@@ -40,6 +43,8 @@ class RemovedParts:
             fit.table.classes[owner]: frozenset(fit.find_maybe_moved(owner).values())
             for owner in fit.active.maybe_moved.keys() & fit.parts.keys()
         }
+        self.by_first_rules = False
+        self._with_enum_values = set(filter(stores_enum_values, self.attributes))
         self._warned: set[str] = set()
 
     def __bool__(self) -> bool:
@@ -63,9 +68,12 @@ class RemovedParts:
         known = self._fit.definition.types.classes[kind]
         for name in self.attributes.get(kind, ()):
             value = search.part_of(kind, holder, name, _LACKING)
-            if value is not _LACKING and not self._is_same(
-                value, known.defaults.get(name, _LACKING)
-            ):
+            default = known.defaults.get(name, _LACKING)
+            if kind in self._with_enum_values and not self.by_first_rules:
+                # pydantic leaves a default as it is written, and gives any other member its value.
+                value = value.value if isinstance(value, Enum) else value
+                default = default.value if isinstance(default, Enum) else default
+            if value is not _LACKING and not self._is_same(value, default):
                 yield f"{known.name}.{name}"
 
     def find_in(self, roots: Roots) -> Iterator[str]:

@@ -23,9 +23,10 @@ from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.idle_marks import list_marked_types
 from rafthttp.state.marks.mark_history import Change, MarkHistory
+from rafthttp.state.marks.moves import find_forgotten_converters
 from rafthttp.state.marks.probing import ConverterProbe, find_parameter_type
 from rafthttp.state.marks.retyping import Retyping
-from rafthttp.state.values.annotations.marks import Marks, Was
+from rafthttp.state.values.annotations.marks import Marks, Removed, Was
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.packing import SCALARS
 
@@ -42,7 +43,8 @@ DECLARE_BOTH: Final = (
 )
 _WAIT_OR_DECLARE: Final = f"Wait until such tasks have run, or {DECLARE_BOTH}"
 _TOO_OLD: Final = (
-    f"that may be from before an earlier change, and lack the type in its mark. {_WAIT_OR_DECLARE}"
+    "that may be from before an earlier change, so convert= may not be written for it."
+    f" {_WAIT_OR_DECLARE}"
 )
 
 
@@ -214,24 +216,26 @@ class Review:
             return
         earlier, _ = marked.kinds
         may_precede = change is not None and _may_precede(origin.version, change)
+        mark = marked.mark or marks.conversion
+        has_missed = change is not None and _has_missed_conversion(origin.version, change)
         for value in values:
-            if marked.has_type(earlier, value, is_exact=True):
+            is_converted = marks.is_removed or not marked.is_present(value)
+            if is_converted and has_missed and self._is_excluded(mark, marked, value):
+                yield True
+            elif marked.has_type(earlier, value, is_exact=True):
                 # An enum or a `Literal` may have had the same value with another meaning.
                 is_listed = value is not None and self._probe(marked).has_one_listing
                 if is_listed and (may_precede or type(value) in origin.strangers):
                     yield False
+                elif is_converted and may_precede and self._is_excluded(mark, marked, value):
+                    yield False  # the mark has gained the earliest type, but its converter has not
             elif not marked.is_present(value):
-                mark = marked.mark or marks.conversion
-                yield self._is_excluded(origin, change, mark, marked, value)
+                yield False
             elif may_precede and value is not None:
                 yield False  # the part has gone back to a type that it once had
 
-    def _is_excluded(
-        self, origin: Origin, change: Change | None, mark: Any, marked: Retyping, value: Any
-    ) -> bool:
-        """Return whether a value has missed a real conversion, and its converter says so."""
-        if change is None or origin.version is None or origin.version >= change.revalued_version:
-            return False
+    def _is_excluded(self, mark: Was | Removed, marked: Retyping, value: Any) -> bool:
+        """Return whether the annotation of a mark's converter excludes a value."""
         declared = self._find_parameter_type(mark)
         return declared is not None and not marked.has_type(declared, value, is_exact=False)
 
@@ -243,7 +247,7 @@ class Review:
                 self._revaluing.add(marks)
 
     def check_marks(self) -> None:
-        """Warn of the other marks that can skip a value, as in a result or a broadcast."""
+        """Warn of the marks that lack a converter, or can skip a value, as in a broadcast."""
         fit = self._fit
         places: dict[Was | None, list[str]] = {}
         idle = self._list_idle()
@@ -253,6 +257,7 @@ class Review:
                     for marked in list_marked_types(fit, owner, name):
                         if name not in converting or self._probe(marked).can_skip_wrongly:
                             places.setdefault(marked.mark, []).append(fit.name_part(owner, name))
+        self.concerns += map(Concern, find_forgotten_converters(fit))
         for mark, names in places.items():
             if mark not in self._skipping_marks:
                 self.concerns.append(Concern(f"{' and '.join(names)} can have a value {SKIPPED}"))
@@ -274,6 +279,11 @@ class Review:
 def _may_precede(version: int | None, change: Change) -> bool:
     """Return whether a task may be from before the change that a part had before this one."""
     return version is None or version < change.previous_version
+
+
+def _has_missed_conversion(version: int | None, change: Change) -> bool:
+    """Return whether a task is certainly from before a converter that has changed values."""
+    return version is not None and version < change.revalued_version
 
 
 def _without_repetitions(values: Iterable[Any]) -> list[Any]:

@@ -18,7 +18,14 @@ from rafthttp.interpreter.frozen_time import is_frozen_class, real_class, real_v
 from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
-from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
+from rafthttp.state.values.packing import (
+    DEPTH_MAX,
+    SCALARS,
+    RefusedError,
+    TooDeepError,
+    pack,
+    unpack,
+)
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record, renamed
 from rafthttp.state.values.settings import check_no_attributes
 from rafthttp.state.values.stand_ins import stand_in
@@ -306,13 +313,24 @@ def leave_out_new(
     used: list[str] = []
     for name in sorted(table.new_parts.get(kind, ())):
         if name in attributes:
-            if table.drops_new_fields or is_default(table, kind, name, attributes[name]):
+            if table.drops_new_fields or _is_unused(table, kind, name, attributes[name]):
                 del attributes[name]
                 if GIVEN in attributes:
                     attributes[GIVEN] = [one for one in attributes[GIVEN] if one != name]
             else:
                 used.append(name)
     return used
+
+
+def _is_unused(table: ClassTable, kind: type, name: str, value: Any) -> bool:
+    """Return whether a field has its default. A removed one may have that member's plain value."""
+    if is_default(table, kind, name, value):
+        return True
+    if name not in table.removed_parts.get(kind, ()) or name not in table.defaults[kind]:
+        return False
+    default = unpack(table.defaults[kind][name])
+    named = table.own.classes.get(default.get("", "")) if type(default) is dict else None
+    return named is not None and issubclass(named, Enum) and default["v"] == [value]
 
 
 def drop_new(record: Record, value: Any, attributes: dict[str, Any], new: frozenset[str]) -> None:

@@ -1,5 +1,7 @@
 """A value that waits through releases is converted once by each, or a trial names its mark."""
 
+import re
+
 import pytest
 
 from harness.state.pairs.retypings import RETYPINGS
@@ -77,23 +79,37 @@ UNNAMED_RESULTS = [
 """A result whose annotation stays as it is keeps its earlier unit, or its lack of a time zone."""
 
 
-def select_reviewed(waits):
-    """Leave out the cells with two changes in which nothing names the mark of a wrong value.
+def hides_its_age(wait):
+    """Return whether a broadcast from two releases ago has a type that the subscriber's mark has.
 
-    No trial sees a broadcast, or a mark that the state lacks. There, a value hides its age if its
-    type has returned or overlaps, and a lost member of an enum raises an error without the mark.
+    No trial sees a broadcast, and it has no version. So nothing can name the mark of such a value.
     """
-    return [wait for wait in waits if not _is_unnoticed(wait)]
-
-
-def _is_unnoticed(wait):
-    is_own_mark = wait.holder == "only the parameter"
-    if wait.releases == "one" or not (wait.place == "broadcast" or is_own_mark):
+    if wait.place != "broadcast" or wait.releases == "one":
         return False
-    if wait.releases == "then to a related type":
-        return True
-    is_lost_member = bool(RETYPINGS[wait.retyping].earlier) and wait.value == 0
-    return wait.place == "broadcast" and (is_lost_member or has_both_types(wait))
+    return wait.releases == "then to a related type" or has_both_types(wait)
+
+
+UNNOTICED = [
+    Wait("broadcast", "dataclass", "int to Decimal", releases="then to a related type"),
+    Wait(
+        "broadcast",
+        "only the parameter",
+        "a union to its part in another unit",
+        value=1,
+        releases="then to bytes",
+    ),
+]
+"""One cell for each way in which a broadcast `hides_its_age`."""
+
+
+def select_reviewed(waits):
+    return [wait for wait in waits if not hides_its_age(wait)]
+
+
+def is_refused_by_its_subscriber(wait, outcome):
+    """Return whether a subscriber skips a member that its enums lack, and names the mark."""
+    named = re.search(r"It may be from before an earlier change of ([\w.]+)", outcome.difference)
+    return wait.place == "broadcast" and bool(named and re.match(wait.mark, f"{named[1]} "))
 
 
 def is_unavailable(wait, outcome):
@@ -104,7 +120,7 @@ def is_unavailable(wait, outcome):
 
 
 def is_acceptable(wait, outcome):
-    if is_unavailable(wait, outcome):
+    if is_unavailable(wait, outcome) or is_refused_by_its_subscriber(wait, outcome):
         return True
     if outcome.is_right or (wait.holder == "no mark" and not outcome.refusal):
         return True
@@ -177,3 +193,13 @@ def test_a_result_that_no_mark_names_stays_as_it_was(wait):
 
     assert outcome.difference.startswith(("the reader gets 450,", "the reader gets datetime.date("))
     assert outcome.warnings == ()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", UNNOTICED, ids=str)
+def test_a_broadcast_that_hides_its_age_is_misread_without_a_warning(wait):
+    outcome = judge_wait(wait, TODAY)
+
+    assert hides_its_age(wait)
+    assert outcome.difference
+    assert not outcome.names(wait.mark)

@@ -410,6 +410,18 @@ def test_without_a_trial_the_start_warns_of_the_marks_of_a_task(old, value, new,
     assert mentions(warn_of_task_marks(fsm, is_brief=True), "the task bill", advice)
 
 
+def test_the_start_warns_of_a_task_whose_parameter_may_have_gone_back_to_its_type():
+    shop = Deployment(Decimal)
+    shop.enqueue(Decimal(450), "view")
+    found = []
+    for _ in range(2):
+        shop.release(Decimal)
+        shop.members.first.fsm.cluster.declare_task(make_task(Euros))
+        found.append(len(warn_of_task_marks(shop.members.first.fsm, is_brief=True)))
+
+    assert found == [0, 1]  # two changes need two releases
+
+
 FirstTier = Enum("Tier", {"SILVER": "silver", "GOLD": "gold"})
 SecondTier = Enum("Tier", {"GOLD": "gold", "PLATINUM": "platinum"})
 TierName = Annotated[str, Was(SecondTier, convert=lambda tier: tier.name)]

@@ -216,6 +216,9 @@ class Review:
             return
         earlier, _ = marked.kinds
         may_precede = change is not None and _may_precede(origin.version, change)
+        # If a mark has no record, only the versions can tell that two changes are possible.
+        age = 0 if origin.version is None else self.version - origin.version
+        is_far_behind = change is None and age >= 2
         mark = marked.mark or marks.conversion
         has_missed = change is not None and _has_missed_conversion(origin.version, change)
         for value in values:
@@ -231,7 +234,7 @@ class Review:
                     yield False  # the mark has gained the earliest type, but its converter has not
             elif not marked.is_present(value):
                 yield False
-            elif may_precede and value is not None:
+            elif (may_precede or is_far_behind) and value is not None:
                 yield False  # the part has gone back to a type that it once had
 
     def _is_excluded(self, mark: Was | Removed, marked: Retyping, value: Any) -> bool:

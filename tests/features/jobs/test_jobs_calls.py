@@ -13,6 +13,7 @@ import pytest
 import uvloop
 from fastapi import FastAPI
 
+from harness.queues.paused_cluster import cluster_state_of
 from harness.servers.typed_nodes import Empty
 from harness.suite.sizes import some_quick
 from harness.waiting import until
@@ -21,6 +22,7 @@ from rafthttp.features.jobs import call as job_call
 from rafthttp.features.jobs import jobs, schedules
 from rafthttp.features.jobs import runner as job_runner
 from rafthttp.features.locks import keeper as lock_keeper
+from rafthttp.member.releases.runs import list_job_runs
 
 
 @pytest.fixture(autouse=True)
@@ -212,6 +214,22 @@ async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_i
             may_return.set()
         await until(lambda: len(events) > 2, "the job begins again")
     assert events[1] == "returned"
+
+
+async def test_a_drain_counts_a_job_that_has_timed_out_until_its_thread_returns():
+    node, may_return = Node(Empty), threading.Event()
+    node.job(lambda _: may_return.wait(60), name="work", once=True, timeout=0.01, retry=False)
+
+    def list_runs():
+        return list_job_runs(cluster_state_of(node), has_schedule=True)
+
+    async with node:
+        try:
+            await until(lambda: status(node).outcome == "timed out")
+            assert list_runs() == [f"the job work on {node.id}"]
+        finally:
+            may_return.set()
+        await until(lambda: not list_runs(), "the run ends")
 
 
 @pytest.mark.parametrize("check", ["cancelled", "lost"])

@@ -393,6 +393,18 @@ def test_an_enum_that_keeps_all_members_cannot_give_them_other_meanings(members)
     assert not shop.members.first.fsm.rules.needs_trial
 
 
+def test_a_cluster_that_never_had_the_earlier_enum_may_keep_the_mark():
+    old_level = IntEnum("OldLevel", {"LOW": 1, "HIGH": 2})
+    level = IntEnum("Level", {"LOW": 1, "HIGH": 2, "TOP": 3})
+    shifting = Annotated[level, Was(old_level, convert=lambda old: level(old + 1))]
+    shop = Deployment(shifting)
+    shop.store(level.HIGH)
+
+    shop.members.deploy(shop.make_next(shifting))
+
+    assert not shop.members.first.fsm.rules.needs_trial
+
+
 @pytest.mark.parametrize(
     ("old", "value", "new", "advice"),
     [(int, 450, InMoney, BOTH_TYPES), (OldPlan, "gold", Plan, NEW_NAME)],
@@ -420,6 +432,19 @@ def test_the_start_warns_of_a_task_whose_parameter_may_have_gone_back_to_its_typ
         found.append(len(warn_of_task_marks(shop.members.first.fsm, is_brief=True)))
 
     assert found == [0, 1]  # two changes need two releases
+
+
+def test_a_task_with_its_own_converter_is_warned_of_after_the_state_has_left_the_same_type():
+    shop = Deployment(OldPlan)
+    shop.release(Plan)
+    shop.enqueue("gold", "client")
+    fsm = shop.members.first.fsm
+    assert warn_of_task_marks(fsm, is_brief=True) == []
+
+    own_mark = Was(OldPlan, convert={"silver": "platinum", "gold": "platinum"}.__getitem__)
+    fsm.cluster.declare_task(make_task(Annotated[Literal["gold", "platinum"], own_mark]))
+
+    assert mentions(warn_of_task_marks(fsm, is_brief=True), "the task bill", NEW_NAME)
 
 
 FirstTier = Enum("Tier", {"SILVER": "silver", "GOLD": "gold"})

@@ -219,14 +219,29 @@ async def test_a_call_that_differs_in_an_unchanged_attribute_is_refused(form, wa
         await site.call([second(price=EUROS, seat="B2")])
 
 
-async def test_a_task_repeats_a_call_with_more_parts_than_an_origin_holds(way):
+async def test_a_call_with_more_parts_than_an_origin_holds_is_refused(way):
     notes = [(f"note_{number}", int, 0) for number in range(70)]
     first, second = (make_dataclass("Order", [("price", kind), *notes]) for kind in (int, Price))
     site = Site(first, first(450, *range(1, 71)), way)
     await site.book()
     site.release(second)
-    assert await site.book() == second(EUROS, *range(1, 71))
+    with pytest.raises(RequestReusedError):
+        await site.call(second(EUROS, *range(1, 70), 999))
     assert len(site.booked) == 1
+
+
+async def test_a_call_that_differs_in_a_very_deep_value_is_refused(way):
+    def nest(value):
+        return [[[[[[[[[[value]]]]]]]]]]
+
+    first, second = (
+        make_dataclass("Order", [("price", kind), ("notes", list)]) for kind in (int, Price)
+    )
+    site = Site(first, first(450, nest("window")), way)
+    await site.book()
+    site.release(second)
+    with pytest.raises(RequestReusedError):
+        await site.call(second(EUROS, nest("aisle")))
 
 
 async def test_a_task_repeats_its_call_in_a_new_unit(way):

@@ -97,7 +97,7 @@ class TaskSignature:
         self._inspect_broadcast: InspectFor | None = None
         if is_subscriber:
             warnings = SubscriberWarnings()
-            self._inspect_broadcast = lambda enums: partial(warnings.check, enums.strangers)
+            self._inspect_broadcast = lambda enums: partial(warnings.check, enums.mismatched)
 
     @cached_property
     def method(self) -> Method:

@@ -43,17 +43,17 @@ class EnumReading(NamedTuple):
 
     Attributes:
         earlier: for each name by which its writer has meant an earlier enum, that enum.
-        namesakes: for each enum that it is read with although an earlier one fits, too, that one.
-        strangers: the earlier enums that it is read with, although its writer had other members.
+        namesakes: maps `Status` to `OldStatus` if the message fits both, and the first reads it.
+        mismatched: the earlier enums that read the message, although its writer had other members.
     """
 
     earlier: dict[str, type[Enum]]
     namesakes: dict[type, type[Enum]]
-    strangers: set[type]
+    mismatched: set[type]
 
 
 class ReplacedEnums:
-    """Knows the enums that the marks of a task replace. It is false if there are none.
+    """Knows the enums that the marks of a task replace. Without any, the object is false.
 
     Args:
         all_parts: of the task and of each class that it may get, by their holders.
@@ -81,7 +81,9 @@ class ReplacedEnums:
     def choose(self, table: ClassTable, parts: Parts, version: int | None) -> EnumReading:
         """Decide for each name in a message. `version` is that of its writer, if it is known."""
         reading = EnumReading({}, {}, set())
-        for name, used in parts.items() if self._replacements else ():
+        if not self._replacements:
+            return reading
+        for name, used in parts.items():
             named: Any = table.classes.get(name)
             fitting = [
                 one
@@ -104,7 +106,7 @@ class ReplacedEnums:
             kind: Any = reading.earlier.get(name) or table.classes.get(name)
             is_earlier = any(one.earlier is kind for one in self._replacements)
             if is_earlier and used.get(ALL_MEMBERS) not in (None, checksum_members(kind)):
-                reading.strangers.add(kind)
+                reading.mismatched.add(kind)
         return reading
 
 

@@ -30,26 +30,26 @@ class SubscriberWarnings:
 
     def check(
         self,
-        strangers: Collection[type],
+        mismatched: Collection[type],
         place: Place,
         marks: Marks,
         retyping: Retyping,
         values: list[Any],
     ) -> None:
-        """Look at the values in a place (`Inspect`). For `strangers`, see `EnumReading`."""
+        """Look at the values in a place (`Inspect`). For `mismatched`, see `EnumReading`."""
         if marks.is_removed or place in self._warned:
             return
         for marked, items in retyping.find_marked(values):
             for item in items:
-                if cause := self._find_cause(marked, item, strangers):
+                if cause := self._find_cause(marked, item, mismatched):
                     self._warned.add(place)
                     _log.warning("%s has a value in a broadcast %s", str(place).lstrip("."), cause)
                     return
 
-    def _find_cause(self, marked: Retyping, value: Any, strangers: Collection[type]) -> str:
+    def _find_cause(self, marked: Retyping, value: Any, mismatched: Collection[type]) -> str:
         if marked.is_present(value):
             probe = self._probe(marked)
             return SKIPPED if probe.can_skip_wrongly and probe.is_wrongly_skipped(value) else ""
         earlier, _ = marked.kinds
         is_earlier = marked.has_type(earlier, value, is_exact=True)
-        return "" if is_earlier and type(value) not in strangers else _TOO_OLD
+        return "" if is_earlier and type(value) not in mismatched else _TOO_OLD

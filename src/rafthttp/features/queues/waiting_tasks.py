@@ -16,7 +16,7 @@ from rafthttp.features.queues.replaced_enums import EnumReading
 from rafthttp.features.queues.task_versions import read_version
 from rafthttp.state.marks.conversions import Inspect
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.review import Concern, Origin, Review
+from rafthttp.state.marks.review import Concern, Review, TaskWriter
 
 _OR_RUN: Final = ". Or first let the earlier release run such messages"
 
@@ -85,8 +85,8 @@ class WaitingTasks:
             assert self._review is not None, "only then is it passed"
             is_command = is_written_by_command(message.queue, message.body)
             may_be_new = self._may_be_new(message)
-            origin = Origin(version, is_command, may_be_new, enums.namesakes, enums.strangers)
-            return self._review.inspect_task(origin, concerns)
+            writer = TaskWriter(version, is_command, may_be_new, enums.namesakes, enums.mismatched)
+            return self._review.inspect_task(writer, concerns)
 
         fit = self._fit
         signature = self._signatures.get(message.queue)

@@ -22,7 +22,7 @@ from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import ClassTable
 
 _DEPTH_MAX: Final = 8
-"""Deeper values are left out, which also ends a cycle."""
+"""A call with deeper values has no such checksums. That also ends a cycle."""
 
 _ByPlace: TypeAlias = dict[int, int]
 
@@ -32,18 +32,21 @@ def part_checksums(
 ) -> _ByPlace | None:
     """Return the checksums of a call's values by those of their places, the arguments first.
 
-    The arguments are those of `stable_fingerprint`. The result is None if that is 0.
+    The arguments are those of `stable_fingerprint`. The result is None if that is 0, or if a value
+    is too deep.
     """
     arguments = read_arguments(method, entry, table)
     if arguments is None:
         return None
-    return _PartChecksums(table, active).of_parts(
-        0, sorted(arguments.items()), active.commands[method.name], _DEPTH_MAX
-    )
+    checksums = _PartChecksums(table, active)
+    fields = active.commands[method.name]
+    found = checksums.of_parts(0, sorted(arguments.items()), fields, _DEPTH_MAX)
+    return found if checksums.is_whole else None
 
 
 class _PartChecksums:
     def __init__(self, table: ClassTable, active: Description) -> None:
+        self.is_whole = True
         self._table = table
         self._classes = active.classes
         self._whole = Checksums(table)
@@ -98,6 +101,7 @@ class _PartChecksums:
                 place = crc32(kind.__name__.encode(), place)
             return {place: self._whole.of(value)}
         if not left:
+            self.is_whole = False
             return {}
         key = (id(value), place, left)
         if key not in self._known:

@@ -37,7 +37,7 @@ def list_marked_types(fit: Comparison, owner: str, name: str) -> list[Retyping]:
 
 
 def find_idle_marks(fit: Comparison, version: int) -> Iterator[IdleMark]:
-    """Yield them for a program with this version."""
+    """Yield the idle marks of a program with this version."""
     if version <= fit.active.version:
         return
     for owner, names in fit.parts.items():

@@ -16,8 +16,8 @@ class Change(NamedTuple):
     Attributes:
         version: of the release that brings its mark.
         is_pending: whether that release is not active yet.
-        previous_version: of the release that has changed the part before, or 0 if none has. It is
-            the active version if the cluster knows only that one has. Only a pending change has it.
+        previous_version: of the release that has changed the part before, or 0 if none has. If the
+            cluster has not recorded which, it is the active version. Only a pending change has it.
         revalued_version: of the last release whose converter has given the part unequal values, or
             0. Only a pending change has it.
     """

@@ -58,22 +58,22 @@ class Concern(NamedTuple):
     is_fault: bool = False
 
 
-class Origin(NamedTuple):
+class TaskWriter(NamedTuple):
     """What is known of the writer of a waiting task.
 
     Attributes:
         version: of its release, if the task has recorded that.
         is_command: whether it was a command.
         may_be_new: whether it may have had the release that is tried.
-        namesakes: for each enum that it may have meant another one by, that earlier enum.
-        strangers: the earlier enums that read its members, although it had other ones.
+        namesakes: see `EnumReading`, as in `{Status: OldStatus}`.
+        mismatched: see `EnumReading`.
     """
 
     version: int | None
     is_command: bool
     may_be_new: bool
     namesakes: _Namesakes
-    strangers: Collection[type]
+    mismatched: Collection[type]
 
 
 class Review:
@@ -104,7 +104,7 @@ class Review:
         self._probe = cache(ConverterProbe)
         self._find_parameter_type = cache(lambda mark: find_parameter_type(mark.convert))
         self._skipping_marks: set[Was | None] = set()
-        """A concern says of each that it skips a value."""
+        """The marks for which a skipped value was found, and which so need no general warning."""
         self._revaluing: set[Marks] = set()
 
     def check_state(self, values: dict[str, Any]) -> None:
@@ -151,13 +151,13 @@ class Review:
         places = " or ".join(sorted(names))
         return f"it may be from before an earlier change of {places}. {_WAIT_OR_DECLARE}"
 
-    def inspect_task(self, origin: Origin, concerns: list[Concern]) -> Inspect:
-        """Return what looks at the arguments of one task, and adds to a list of its concerns."""
-        return partial(self._check_waiting, origin, concerns)
+    def inspect_task(self, writer: TaskWriter, concerns: list[Concern]) -> Inspect:
+        """Return a function that checks the arguments of one task, and adds to its `concerns`."""
+        return partial(self._check_waiting, writer, concerns)
 
     def _check_waiting(
         self,
-        origin: Origin,
+        writer: TaskWriter,
         concerns: list[Concern],
         place: Place,
         marks: Marks,
@@ -175,14 +175,14 @@ class Review:
         for marked, items in marked_values:
             concerns += [
                 Concern(f"{name} has a value {_TOO_OLD}", is_fault)
-                for is_fault in self._judge_ages(origin, change, marks, marked, items)
+                for is_fault in self._judge_ages(writer, change, marks, marked, items)
             ]
-            if marks.is_removed or (change is not None and origin.version == change.version):
+            if marks.is_removed or (change is not None and writer.version == change.version):
                 continue
             self._note_results(marks, marked, items)
-            namesakes = self._stored_namesakes if origin.is_command else origin.namesakes
+            namesakes = self._stored_namesakes if writer.is_command else writer.namesakes
             if skipped := self._find_skipped(marked, items, namesakes):
-                is_old = change is not None and not origin.may_be_new
+                is_old = change is not None and not writer.may_be_new
                 is_fault = is_old and self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
                 concerns.append(Concern(f"{name} has a value {SKIPPED}", is_fault))
@@ -205,7 +205,7 @@ class Review:
 
     def _judge_ages(
         self,
-        origin: Origin,
+        writer: TaskWriter,
         change: Change | None,
         marks: Marks,
         marked: Retyping,
@@ -215,12 +215,12 @@ class Review:
         if change is not None and not change.previous_version:
             return
         earlier, _ = marked.kinds
-        may_precede = change is not None and _may_precede(origin.version, change)
+        may_precede = change is not None and _may_precede(writer.version, change)
         # If a mark has no record, only the versions can tell that two changes are possible.
-        age = 0 if origin.version is None else self.version - origin.version
+        age = 0 if writer.version is None else self.version - writer.version
         is_far_behind = change is None and age >= 2
         mark = marked.mark or marks.conversion
-        has_missed = change is not None and _has_missed_conversion(origin.version, change)
+        has_missed = change is not None and _has_missed_conversion(writer.version, change)
         for value in values:
             is_converted = marks.is_removed or not marked.is_present(value)
             if is_converted and has_missed and self._is_excluded(mark, marked, value):
@@ -228,7 +228,7 @@ class Review:
             elif marked.has_type(earlier, value, is_exact=True):
                 # An enum or a `Literal` may have had the same value with another meaning.
                 is_listed = value is not None and self._probe(marked).has_one_listing
-                if is_listed and (may_precede or type(value) in origin.strangers):
+                if is_listed and (may_precede or type(value) in writer.mismatched):
                     yield False
                 elif is_converted and may_precede and self._is_excluded(mark, marked, value):
                     yield False  # the mark has gained the earliest type, but its converter has not
@@ -270,7 +270,7 @@ class Review:
         return _without_repetitions(text for text, is_fault in self.concerns if is_fault)
 
     def conclude(self) -> TrialFindings:
-        """Return what the activation records."""
+        """Return the findings that the activation records."""
         faults = self.list_faults()
         warnings = _without_repetitions(text for text, _ in self.concerns if text not in faults)
         if len(warnings) > _WARNINGS_MAX:

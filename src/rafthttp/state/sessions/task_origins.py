@@ -1,4 +1,4 @@
-"""Which task has made a call with a key, so that it may repeat the call with converted arguments.
+"""Record which task has made a call with a key, so that it may repeat it with converted arguments.
 
 The *origin* of such a call is stored with its key (docs/internals/sessions.md). It names the task,
 and has a checksum for each part of the call's arguments.
@@ -70,12 +70,15 @@ def find_calling_task(key: object, payload: bytes) -> bytes:
 
 
 def build_origin(task: bytes, command: str, parts: Mapping[int, int]) -> bytes:
-    """Return the origin of a call, or nothing if `task` is not from `find_calling_task`."""
-    if len(task) != _HEAD.size:
+    """Return the origin of a call, or nothing if `task` is not from `find_calling_task`.
+
+    A call with too many parts has none either, because a repetition could differ in the last ones.
+    """
+    if len(task) != _HEAD.size or len(parts) > _PARTS_MAX:
         return b""
     task_id, conversion = _HEAD.unpack(task)
     head = _HEAD.pack(_shorten(task_id + command.encode()), conversion)
-    return head + b"".join(_PART.pack(*part) for part in list(parts.items())[:_PARTS_MAX])
+    return head + b"".join(_PART.pack(*part) for part in parts.items())
 
 
 def is_converted_repetition(first: bytes, later: bytes) -> bool:

@@ -10,6 +10,7 @@ from rafthttp.client import starvation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.starvation import Starvation
 from rafthttp.raft.errors import ForwardError, Outcome, ShutdownError, TimedOutError
+from rafthttp.state.sessions.pause_note import note_pause, tells_of_pause
 from rafthttp.support.supervisor import BackgroundTasks
 
 OWN, OTHER = "own:1", "other:1"
@@ -64,6 +65,16 @@ async def test_calls_wait_if_that_hinders_nobody(cluster, caplog, errors):
     cluster.client().suspect()
     await until(lambda: not cluster.tasks.tasks)
     assert "no worker" not in caplog.text
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+async def test_a_refusal_tells_of_the_pause_that_the_member_knows_of(cluster, is_paused):
+    cluster.errors[LOCAL] = TimedOutError(note_pause("no leader", is_paused=is_paused))
+    client = cluster.client()
+    client.suspect()
+    refusal = await until(client.refusal)
+    assert (type(refusal), tells_of_pause(refusal)) == (starvation.StarvedError, is_paused)
+    await cluster.tasks.close()
 
 
 async def test_a_program_that_is_no_wsgi_worker_never_looks(cluster):

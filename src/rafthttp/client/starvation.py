@@ -30,6 +30,7 @@ from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.raft.types import ServerAddress
+from rafthttp.state.sessions.pause_note import note_pause, tells_of_pause
 from rafthttp.support.supervisor import BackgroundTasks
 
 if TYPE_CHECKING:  # a client without a node does not load it
@@ -63,10 +64,12 @@ class _FailFastPeriod(NamedTuple):
 
     Attributes:
         why_stopped: The error of this host's member if it has stopped; None if it is starved.
+        is_paused: That member's copy shows an operator's pause.
     """
 
     until: float
     why_stopped: str | None
+    is_paused: bool = False
 
 
 _refusals: Final[WeakKeyDictionary[object, _FailFastPeriod]] = WeakKeyDictionary()
@@ -126,8 +129,10 @@ class Starvation:
         self.suspect()
         if outcome is Outcome.UNKNOWN and not self._has_no_reader:
             return None
-        why_stopped = _refusals.get(self._node, _NO_REFUSAL).why_stopped
-        return StarvedError(_CAUSE) if why_stopped is None else StoppedError(why_stopped)
+        period = _refusals.get(self._node, _NO_REFUSAL)
+        if period.why_stopped is not None:
+            return StoppedError(period.why_stopped)
+        return StarvedError(note_pause(_CAUSE, is_paused=period.is_paused))
 
     def suspect(self) -> None:
         """Note that an attempt has failed, and begin to find out whether calls may wait."""
@@ -145,6 +150,7 @@ class Starvation:
     async def _refuse_while_starved(self, own: ServerAddress) -> None:
         others = [address for address in self._addresses if address != own]
         why_stopped = _refusals.get(self._node, _NO_REFUSAL).why_stopped
+        is_paused = _refusals.get(self._node, _NO_REFUSAL).is_paused
         if not self.is_refusing:
             error = await self._why_starved(
                 own, others if time.monotonic() < self._next_refusal_at else ()
@@ -154,17 +160,19 @@ class Starvation:
             if error is None:
                 return
             why_stopped = _explain_stop(error)
+            is_paused = tells_of_pause(error)
             if why_stopped is None and not self.is_refusing:  # another client may have been faster
                 _log.warning("%s", _CAUSE)
         self._next_refusal_at = time.monotonic() + _AGAIN_SECONDS
         for failed_reads in itertools.count():
             _refusals[self._node] = _FailFastPeriod(
-                time.monotonic() + _REFUSAL_SECONDS, why_stopped
+                time.monotonic() + _REFUSAL_SECONDS, why_stopped, is_paused
             )
             asked = others if failed_reads >= _OWN_READS else ()
             if (error := await self._why_no_read(asked, _KNOCK_SECONDS)) is None:
                 break
             why_stopped = _explain_stop(error)
+            is_paused = tells_of_pause(error)
             self._has_no_reader = failed_reads >= _OWN_READS
         self._has_no_reader = False
         if _refusals.pop(self._node, None) is not None:

@@ -26,11 +26,17 @@ class DrainProgress(msgspec.Struct, frozen=True):
         index: The drain's log index. The next request names it, and so begins no other drain.
         runs: These words name the tasks, and the jobs with a schedule, that still run.
         endless_runs: These name the running jobs without a schedule, which may never return.
+        lost_runs: These name the runs whose lease has ended during the drain, before they have.
     """
 
     index: int
     runs: list[str]
     endless_runs: list[str]
+    lost_runs: list[str] = []
+
+    def list_unfinished(self) -> list[str]:
+        """Return words for the runs that have not ended, whether or not they still run."""
+        return [*self.runs, *(f"{run}, whose process was lost" for run in self.lost_runs)]
 
 
 class DrainedPause(msgspec.Struct, frozen=True):
@@ -38,8 +44,8 @@ class DrainedPause(msgspec.Struct, frozen=True):
 
     Attributes:
         lines: These sentences say what was done, and what comes next.
-        unfinished_runs: These words name the tasks and jobs that have not ended in time. A
-            deployment interrupts them. Jobs without a schedule are named only in `lines`.
+        unfinished_runs: These words name the tasks and jobs that have not ended in time, or
+            whose process was lost. Jobs without a schedule are named only in `lines`.
     """
 
     lines: list[str]

@@ -462,6 +462,7 @@ class Assembly:
                 sessions=self._state.applies_once,
                 timeout=self._owner.arguments.call_timeout,
                 ends_reads=lambda: typed is not None and typed.is_withheld_for_long(),
+                is_paused=lambda: typed is not None and typed.fsm.is_paused,
             ),
             monitor=monitor,
             succession=Succession(raft, monitor, self._get_contacts, trials, handler.call_streams),

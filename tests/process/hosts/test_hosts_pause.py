@@ -77,6 +77,12 @@ from shared import Ledger
 
 client = Client(f"rafthttp://{sys.argv[1]}")
 """
+BLOCKING_RECIPE = {
+    "import asyncio": "import time\nfrom shared import Ledger",
+    "async def": "def",
+    "await node.read()": "threaded.client.call(Ledger.sold)",
+    "await asyncio.sleep": "time.sleep",
+}
 BLOCKED_BOOT = 'import threading; print("the boot is blocked"); threading.Event().wait()\n'
 
 
@@ -185,7 +191,7 @@ def test_a_lifespan_that_reads_says_that_it_needs_a_restart_and_gets_euros_then(
         # uvicorn ends an old worker only once a new one has booted.
         refused = host.run("-m", "rafthttp", "reload", str(host.master))
         assert refused.returncode == 1
-        assert "restart all members and their web servers together" in refused.stderr
+        assert "Read the state at the boot" in refused.stderr
         assert sold(host) == ["450"]
         host.stop()
         host.start()
@@ -244,6 +250,45 @@ def test_hosts_whose_boot_waits_for_the_state_restart_one_by_one(tmp_path, serve
             host.wait_for_workers()
         last.call("sell", "0.25")
         assert [sold(host) for host in hosts] == [["4.5", "0.25"]] * 3
+
+
+@pytest.mark.parametrize(
+    "server",
+    [uvicorn(workers=1), uvicorn(workers=2), gunicorn(workers=1)],
+    ids=["uvicorn", "uvicorn with workers", "Flask"],
+)
+def test_a_boot_that_waits_after_a_failed_trial_ends_on_term(tmp_path, server):
+    server = supervised(server, listens=True)
+    with Hosts(tmp_path, server, size=1, starts=False, is_patient=True) as (host,):
+        prepare(host)
+        read_at_boot(host)
+        recipe = block(MIGRATION, "read_at_boot").replace(
+            "        while True:",
+            '        print("the boot waits", flush=True)\n        while True:',
+        )
+        host.edit("fastapi_app.py", "(await node.read()).prices", "(await read_at_boot()).prices")
+        host.edit("fastapi_app.py", "@asynccontextmanager", f"{recipe}\n@asynccontextmanager")
+        for awaited, blocking in BLOCKING_RECIPE.items():
+            recipe = recipe.replace(awaited, blocking)
+        with (host.code / "flask_app.py").open("a") as module:
+            module.write(f"\n{recipe}\nprint('boots with', read_at_boot(), flush=True)\n")
+        host.start()
+        host.wait_for_workers()
+        host.call("sell", 450)
+        pause(host)
+        host.stop()
+        edit_to_euros(host)
+        host.edit("shared.py", "Decimal(cents) / 100", "Decimal(cents) / 0")
+        boots = host.output().count("the boot waits")
+        host.start()
+        host.wait_for_output("the boot waits", boots + 1)
+        failed = release(host, "wait")
+        assert "its trial has failed" in failed.stderr
+
+        host.stop()
+        host.edit("shared.py", "Decimal(cents) / 0", "Decimal(cents) / 100")
+        host.start()
+        host.wait_for_output("'4.5'")
 
 
 def test_a_client_reads_at_its_boot_after_the_steps_for_compose(tmp_path):

@@ -75,12 +75,22 @@ def _wait_for_beginning(client: Client, name: str, progress: Progress, seconds: 
         if progress.is_requested and progress.outcome != "running":
             raise CommandFailedError(
                 f"no process has begun {name} within {seconds:g} s. It stays requested, and runs"
-                " as soon as a process with this job can take it. The job may have been removed"
-                f" from the code, its processes may be down, or the lock {LOCK_PREFIX}{name} may be"
-                " held. See `rafthttp status`",
+                f" {_explain_wait(name, progress)}. See `rafthttp status`",
                 ExitCode.OUTCOME_UNKNOWN,
             )
     return progress
+
+
+def _explain_wait(name: str, progress: Progress) -> str:
+    if progress.is_draining:
+        return (
+            "after the drain, which lets no job begin until a new release is active, or `rafthttp"
+            " release resume`"
+        )
+    return (
+        "as soon as a process with this job can take it. The job may have been removed from the"
+        f" code, its processes may be down, or the lock {LOCK_PREFIX}{name} may be held"
+    )
 
 
 def _has_begun(progress: Progress) -> bool:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from rafthttp import Client, VersionError
-from rafthttp.cli.asking import add_member_options
+from rafthttp.cli.asking import add_member_options, administer
 from rafthttp.cli.clients import open_client
 from rafthttp.cli.options import number, number_between, size_bytes
 from rafthttp.cli.output import CommandFailedError, note, out, out_bytes
@@ -49,8 +49,21 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
     """Read the queues by name, page by page."""
     with open_client(options, _HINT) as client:
         queues = [asdict(queue) for queue in _read_queues(client, options.prefix or "")]
+    lacks_consumer = any(queue["waiting"] and not queue["consumers"] for queue in queues)
+    is_deploying = lacks_consumer and not options.json and _is_deploying(options)
     nothing = "There is no such queue" if options.prefix else "There are no queues"
-    _print(options, queues, queue_table(queues), nothing)
+    _print(options, queues, queue_table(queues, is_deploying=is_deploying), nothing)
+
+
+def _is_deploying(options: Namespace) -> bool:
+    """Return whether a member shows a pause or a drain. A client's key may not ask for that."""
+    try:
+        overview = administer(
+            options, lambda admin, member: admin.overview(member, options.timeout)
+        )
+    except CommandFailedError:
+        return False
+    return "paused_since" in overview or "draining_since" in overview
 
 
 def _read_queues(client: Client, prefix: str = "") -> Iterator[Figures]:

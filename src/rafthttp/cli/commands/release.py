@@ -40,12 +40,15 @@ def pause(options: Namespace) -> None:
     drain_seconds = _read_drain_seconds(options)
     is_state_told = False
 
+    def note_wait(runs: list[str]) -> None:
+        note(f"Waiting up to {drain_seconds:g} s for: {'; '.join(runs)}")
+
     async def request(admin: Administrator, member: str) -> DrainedPause:
         nonlocal is_state_told
         try:
             if options.drain:
                 return await admin.drain_release(
-                    member, options.timeout, drain_timeout=drain_seconds
+                    member, options.timeout, drain_timeout=drain_seconds, on_wait=note_wait
                 )
             return DrainedPause(await admin.pause_release(member, options.timeout), [])
         except ForwardError as error:
@@ -73,10 +76,12 @@ def pause(options: Namespace) -> None:
         raise CommandFailedError(f"{error}. Nothing was paused", error.code) from error
     if result.unfinished_runs:
         raise CommandFailedError(
-            f"the cluster is paused, but these runs have not ended within {drain_seconds:g} s:"
-            f" {'; '.join(result.unfinished_runs)}. A deployment now interrupts them, so they may"
-            " run twice. To let their commands pass, run `rafthttp release resume`, and then"
-            " this command with a longer --drain-timeout",
+            "the cluster is paused, but these runs have not ended:"
+            f" {'; '.join(result.unfinished_runs)}. A deployment interrupts those that still run."
+            " An interrupted run begins again after the pause, so its work may be done twice. But"
+            " a job with retry=False stays unfinished, and a dead letter waits until you revive"
+            " it. To let the runs end first, run `rafthttp release resume`, and then this command"
+            f" again, with a --drain-timeout above {drain_seconds:g} s if they need it",
             ExitCode.NOT_DRAINED,
         )
     for line in result.lines:

@@ -44,6 +44,7 @@ class Progress(Struct, frozen=True):
         began: That attempt began at this time, in milliseconds since 1970.
         outcome: This is its outcome, as `JobStatus` names it.
         error: It has failed for this reason.
+        is_draining: An operator's drain lets no job begin.
     """
 
     schedule: str | None
@@ -53,6 +54,7 @@ class Progress(Struct, frozen=True):
     began: int = 0
     outcome: Literal["running", "done", "failed", "timed out", "interrupted"] | None = None
     error: str | None = None
+    is_draining: bool = False
 
 
 class JobRequest(TypedCall[Progress]):

@@ -102,7 +102,9 @@ def progress_of(name: str, state: Runs) -> Progress:
         return Progress(None, [names_by_folded[match] for match in matches])
     last = state.attempts.get(job)
     if last is None:
-        return Progress(plan.schedule, is_requested=plan.requested > 0)
+        return Progress(
+            plan.schedule, is_requested=plan.requested > 0, is_draining=state.is_draining()
+        )
     return Progress(
         plan.schedule,
         is_requested=plan.requested > 0,
@@ -110,6 +112,7 @@ def progress_of(name: str, state: Runs) -> Progress:
         began=last.began,
         outcome=last.ending or ("running" if state.is_held(job, last.fence) else "interrupted"),
         error=last.error if last.ending else None,
+        is_draining=state.is_draining(),
     )
 
 

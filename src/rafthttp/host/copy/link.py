@@ -102,7 +102,11 @@ class Link:
         self.on_status: Callable[[], None] = lambda: None
         self.requests = _WorkerRequests(
             self._require_calls,
-            Retries(lambda: self._describe_end() is not None, self._wait_changed),
+            Retries(
+                lambda: self._describe_end() is not None,
+                self._wait_changed,
+                is_paused=lambda: typed.fsm.is_paused,
+            ),
             given.command_size_bytes_max(config.entry_size_bytes_max),
             timeout,
             typed.is_withheld_for_long,

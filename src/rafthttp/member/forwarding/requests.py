@@ -236,6 +236,7 @@ class MemberRequests(BaseRequests):
         sessions: bool,
         timeout: float,
         ends_reads: Callable[[], bool] = lambda: False,
+        is_paused: Callable[[], bool] = lambda: False,
     ) -> None:
         self._raft = raft
         self._leader_client = leader_client
@@ -244,6 +245,7 @@ class MemberRequests(BaseRequests):
             lambda: raft.state is State.SHUTDOWN,
             self._wait_leader_changed,
             lambda: raft.failure,
+            is_paused=is_paused,
         )
         super().__init__(
             retries,

@@ -14,9 +14,11 @@ from rafthttp.raft.errors import (
     ShutdownError,
     StorageFailedError,
     TimedOutError,
+    VersionError,
     describe_failure,
 )
 from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
+from rafthttp.state.sessions.pause_note import note_pause, tells_of_pause
 
 _PACE: Final = Pace(pause_first=0.01, pause_max=0.25, attempt_min=0.001)
 """A change of leader ends a pause early. An election takes a tenth of a second at best."""
@@ -33,6 +35,7 @@ class Retries:
         has_ended: This function returns whether the server has stopped, so that no retry can help.
         wait_changed: This function returns once the leader has changed.
         failure: This function returns the error that has stopped the server, if there is one.
+        is_paused: This function returns whether the copy of this process shows a pause.
     """
 
     def __init__(
@@ -40,7 +43,10 @@ class Retries:
         has_ended: Callable[[], bool],
         wait_changed: Callable[[], Awaitable[Any]],
         failure: Callable[[], Exception | None] = lambda: None,
+        *,
+        is_paused: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_paused = is_paused
         self._failure = failure
         self._loop = asyncio.get_running_loop()
         self._has_ended = has_ended
@@ -48,7 +54,12 @@ class Retries:
 
     def also_ended_by(self, condition: Callable[[], bool]) -> Retries:
         """Return a copy that also stops retrying when `condition` returns True."""
-        return Retries(lambda: self._has_ended() or condition(), self._wait_changed, self._failure)
+        return Retries(
+            lambda: self._has_ended() or condition(),
+            self._wait_changed,
+            self._failure,
+            is_paused=self._is_paused,
+        )
 
     async def run(
         self, attempt: Callable[[float], Awaitable[_T]], timeout: float, effect: Effect
@@ -85,6 +96,9 @@ class Retries:
         attempts = Attempts(effect, began + timeout, _PACE, _FINAL)
         try:
             while attempts.may_repeat(error) and not self._has_ended():
+                if isinstance(error, VersionError) and tells_of_pause(error):
+                    # Only a deployment would help. Outside of a pause, this ends as a timeout, too.
+                    raise TimedOutError(str(error), outcome=attempts.outcome) from error
                 pause = attempts.next_pause(self._loop.time())
                 if pause:
                     with suppress(TimeoutError):
@@ -93,6 +107,7 @@ class Retries:
                 seconds_left = attempts.seconds_left(self._loop.time())
                 if not seconds_left:
                     text = f"not done within {timeout:.3g} s: {error}"
+                    text = note_pause(text, is_paused=self._is_paused())
                     raise TimedOutError(
                         text, outcome=attempts.outcome, leader=error.leader
                     ) from error

@@ -32,6 +32,7 @@ from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import Hashed, Payload
+from rafthttp.state.sessions.pause_note import note_pause
 
 _ANSWER_SIZE_BYTES_MAX: Final = ANSWER_SIZE_BYTES_MAX - 7
 """`encode_answers` puts 7 bytes in front of an answer."""
@@ -195,6 +196,15 @@ class MethodCalls:
         self, caller: CallerClass, call: messages.Invoke
     ) -> tuple[Method, dict[str, Any]]:
         """Return the method of a call, and the arguments that the client gave."""
+        try:
+            return self._match_call(caller, call)
+        except VersionError as error:
+            error.args = (note_pause(str(error), is_paused=self._fsm.is_paused),)
+            raise
+
+    def _match_call(
+        self, caller: CallerClass, call: messages.Invoke
+    ) -> tuple[Method, dict[str, Any]]:
         if caller.refusal is not None:
             raise VersionError(caller.refusal)
         method = self._find_method(call)

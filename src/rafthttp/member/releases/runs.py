@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.feature import shortened
 from rafthttp.features.jobs.job import LOCK_PREFIX
+from rafthttp.features.jobs.state import Attempt
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
 
 _MESSAGES_NAMED_MAX: Final = 5
@@ -37,12 +39,79 @@ def list_task_runs(state: ClusterState) -> list[str]:
 def list_job_runs(state: ClusterState, *, has_schedule: bool) -> list[str]:
     """Return words for each job that runs: those with a schedule, or those that always run."""
     return sorted(
-        f"the job {job.removeprefix(LOCK_PREFIX)} on {shortened(attempt.member)}"
+        _name_job(state, job, attempt)
         for job, attempt in state.attempts.items()
         if (attempt.due is not None) is has_schedule
         # The thread of an attempt that has timed out keeps the lock until it returns.
         if attempt.ending in (None, "timed out") and state.is_held(job, attempt.fence)
     )
+
+
+class _SeenTask(NamedTuple):
+    """A message as it was while a process held it."""
+
+    queue: str
+    process: str
+    attempts: int
+    losses: int
+    error: str
+
+
+class SeenRuns:
+    """The runs that a leader has seen in one drain. It finds those that have lost their process.
+
+    The state alone does not say whether that has happened during the drain, or long before.
+    """
+
+    def __init__(self, drain_index: int) -> None:
+        self.drain_index = drain_index
+        self._tasks: dict[int, _SeenTask] = {}
+        self._job_fences: dict[str, int] = {}
+
+    def note(self, state: ClusterState) -> None:
+        """Remember the tasks, and the jobs with a schedule, that run now."""
+        for consumer in state.consumers.values():
+            process = state.claims[consumer.fence].owner
+            for message in consumer.held.values():
+                if message.queue.startswith(QUEUE_PREFIX):
+                    self._tasks[message.number] = _SeenTask(
+                        message.queue, process, message.attempts, message.losses, message.error
+                    )
+        for job, attempt in state.attempts.items():
+            if attempt.due is not None and state.is_held(job, attempt.fence):
+                self._job_fences[job] = attempt.fence
+
+    def list_lost(self, state: ClusterState) -> list[str]:
+        """Return words for each run whose lease has ended before the run has."""
+        return sorted([*self._name_lost_jobs(state), *self._name_lost_tasks(state)])
+
+    def _name_lost_jobs(self, state: ClusterState) -> Iterator[str]:
+        for job, fence in self._job_fences.items():
+            attempt = state.attempts[job]
+            if attempt.ending is None and not state.is_held(job, fence):
+                yield _name_job(state, job, attempt)
+
+    def _name_lost_tasks(self, state: ClusterState) -> Iterator[str]:
+        for number, seen in self._tasks.items():
+            queue = state.message_queues.get(seen.queue)
+            waiting = None if queue is None else queue.waiting.get(number)
+            message = waiting or state.dead_letters.get(number)
+            if message is None or message.attempts != seen.attempts:
+                continue  # it runs, is done, or has failed by itself
+            # A process that was stopping leaves an error, but counts no loss.
+            if message.losses != seen.losses or message.error != seen.error:
+                task = shortened(seen.queue.removeprefix(QUEUE_PREFIX))
+                words = f"the task {task} (message {number}) on {shortened(seen.process)}"
+                yield words if waiting else f"{words} (now a dead letter)"
+
+
+def _name_job(state: ClusterState, job: str, attempt: Attempt) -> str:
+    words = f"the job {job.removeprefix(LOCK_PREFIX)} on {shortened(attempt.member)}"
+    if attempt.due is None or attempt.ending is not None:
+        return words
+    # With retry=False, a run counts as done from its beginning.
+    is_done = state.runs[job].is_done if attempt.due else state.plans[job].once == "done"
+    return f"{words} (retry=False)" if is_done else words
 
 
 def _name_messages(numbers: list[int]) -> str:

@@ -13,7 +13,8 @@ import sys
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
-from rafthttp.raft.errors import Outcome, PausedError, RaftError, RequestReusedError, describe_error
+from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
+from rafthttp.state.sessions.pause_note import tells_of_pause
 from rafthttp.support.effects import Effects, current_effects
 from rafthttp.support.sentry import error_events
 
@@ -35,7 +36,7 @@ class ErrorAnswer(NamedTuple):
     outcome: Outcome
     error_id: str
     is_paused: bool = False
-    """Whether the error is a `PausedError`, whatever the status."""
+    """Whether the error tells of a pause, whatever the status."""
 
     @property
     def text(self) -> str:
@@ -124,7 +125,7 @@ class Visit(Effects):
             status = 504
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
         error_id = logged_id(describe_error(error), status)
-        answer = ErrorAnswer(status, outcome, error_id, is_paused=isinstance(error, PausedError))
+        answer = ErrorAnswer(status, outcome, error_id, is_paused=tells_of_pause(error))
         if status != 422:
             error_events.report(error, answer.error_id)
         self._answered = error, answer

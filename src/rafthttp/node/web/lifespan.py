@@ -30,8 +30,8 @@ _log = logging.getLogger("rafthttp.node")
 
 _FAILED_IN_PAUSE: Final = (
     "the application's startup (lifespan) uses the state, which a pause refuses. Catch PausedError"
-    " there. If it only reads, you can instead restart all members and their web servers together:"
-    " a new release becomes active only once the old processes have ended"
+    ' there and wait, as "Read the state at the boot" shows in the guide "Deploy a migration". Then'
+    " restart the members: a new release becomes active only once the old processes have ended"
 )
 
 _Context: TypeAlias = AbstractAsyncContextManager[Any]

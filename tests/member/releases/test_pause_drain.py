@@ -10,12 +10,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.queues.paused_cluster import begin_drain, cluster_state_of
+from harness.queues.paused_cluster import (
+    begin_drain,
+    begin_pause,
+    call_outside_run,
+    cluster_state_of,
+)
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import ConfigError, MembershipError, Node, PausedError, Server
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.http import Administrator, dial_tcp, drains, read_secrets
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.operations import pauses
@@ -71,6 +77,16 @@ async def wait_for_drain(node):
     await until(lambda: cluster_state_of(node).drain_index, "the drain begins")
 
 
+async def end_all_leases(node):
+    """Write what the leader writes once a killed or frozen process has not renewed them."""
+    while claims := cluster_state_of(node).claims:
+        fences = [*claims]
+        renewals = [claim.renewed for claim in claims.values()]
+        await call_outside_run(node, ClusterState.expire_all, fences, renewals)
+        if claims.keys().isdisjoint(fences):  # otherwise a renewal has come first
+            return
+
+
 def phases_of(node):
     state = cluster_state_of(node)
     return {"is_draining": state.drain_index > 0, "is_paused": state.pause_index > 0}
@@ -92,7 +108,9 @@ async def test_a_running_task_ends_before_the_pause_and_the_next_waits_for_resum
         assert await call(node, "total") == 900 + 1 + 100
         with pytest.raises(PausedError):
             await call(node, "add", 1)
-        assert await run(node, "release", "pause", "--drain") == (0, text)
+        waiting = "Waiting up to 60 s for: the task mail (message 1) on n1\n"
+        assert text.endswith(waiting), "stderr has said what it waits for"
+        assert await run(node, "release", "pause", "--drain") == (0, text.removesuffix(waiting))
         assert mails.sent == ["ann"]
 
         assert await run(node, "release", "resume") == (0, "The cluster is no longer paused\n")
@@ -114,9 +132,82 @@ async def test_runs_that_do_not_end_in_time_are_named_and_the_cluster_is_paused(
         await until(has_job_begun.is_set, "the job begins")
         code, text = await run(node, "release", "pause", "--drain", "--drain-timeout", "0.3s")
         assert code == 5, text
-        assert "the cluster is paused, but these runs have not ended within 0.3 s" in text
+        assert "the cluster is paused, but these runs have not ended" in text
+        assert "with a --drain-timeout above 0.3 s" in text
         assert "the job report on n1; the task mail (message 1) on n1" in text
         assert phases_of(node) == {"is_draining": True, "is_paused": True}
+
+
+@pytest.mark.parametrize("schedule", [{"once": True}, {"cron": "0 3 1 1 *"}], ids=str)
+async def test_a_job_that_would_not_run_again_is_named_as_such(shop, mails, run, schedule):
+    has_begun = asyncio.Event()
+
+    def declare_job(node):
+        @node.job(retry=False, **schedule)
+        async def invoices(_lock, _due=None):
+            has_begun.set()
+            await mails.may_end.wait()
+
+    async with shop(declare_more=declare_job) as nodes:
+        node = nodes.running[0]
+        if "cron" in schedule:
+            await until(lambda: cluster_state_of(node).plans, "the job is declared")
+            await run(node, "job", "run", "invoices")
+        await until(has_begun.is_set, "the job begins")
+        code, text = await run(node, "release", "pause", "--drain", "--drain-timeout", "0")
+        assert code == 5, text
+        assert "the job invoices on n1 (retry=False). A deployment" in text
+        assert "a job with retry=False stays unfinished" in text
+
+
+async def test_runs_whose_leases_end_during_the_wait_are_named(shop, mails, run):
+    has_job_begun = asyncio.Event()
+
+    def declare_job(node):
+        @node.job(once=True)
+        async def report(_lock):
+            has_job_begun.set()
+            await mails.may_end.wait()
+
+    async with shop(declare_more=declare_job) as nodes:
+        node = nodes.running[0]
+        await begin_mail(node, mails)
+        await until(has_job_begun.is_set, "the job begins")
+        draining = asyncio.create_task(run(node, "release", "pause", "--drain"))
+        leader_pause = node._runner.parts().agreement.pause
+        await until(lambda: leader_pause._seen_runs.drain_index, "the drain has seen the runs")
+        await end_all_leases(node)
+        code, text = await draining
+        assert code == 5, text
+        assert "the job report on n1, whose process was lost" in text
+        assert "the task mail (message 1) on n1, whose process was lost" in text
+
+
+async def test_job_run_names_the_drain_that_it_waits_for(shop, run):
+    def declare_job(node):
+        @node.job(cron="0 3 1 1 *")
+        async def report(_lock, _due):
+            pass
+
+    async with shop(declare_more=declare_job) as nodes:
+        node = nodes.running[0]
+        await until(lambda: cluster_state_of(node).plans, "the job is declared")
+        await begin_drain(node)
+        code, text = await run(node, "job", "run", "report", "--timeout", "1")
+        assert code == 4, text
+        assert "It stays requested, and runs after the drain" in text
+
+
+@pytest.mark.parametrize("begin", [begin_drain, begin_pause, None])
+async def test_queue_list_reports_a_missing_consumer_only_outside_of_a_deployment(shop, run, begin):
+    async with shop() as nodes:
+        node = nodes.running[0]
+        await node.enqueue("of_a_stopped_worker")
+        if begin is not None:
+            await begin(node)
+        code, text = await run(node, "queue", "list")
+        assert (code, "task/of_a_stopped_worker" in text) == (0, True), text
+        assert ("no consumer" in text) is (begin is None)
 
 
 async def test_a_job_that_never_returns_is_named_and_fails_no_drain(shop, run, monkeypatch):

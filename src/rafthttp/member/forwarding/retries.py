@@ -14,11 +14,10 @@ from rafthttp.raft.errors import (
     ShutdownError,
     StorageFailedError,
     TimedOutError,
-    VersionError,
     describe_failure,
 )
 from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
-from rafthttp.state.sessions.pause_note import note_pause, tells_of_pause
+from rafthttp.state.sessions.pause_note import note_pause
 
 _PACE: Final = Pace(pause_first=0.01, pause_max=0.25, attempt_min=0.001)
 """A change of leader ends a pause early. An election takes a tenth of a second at best."""
@@ -96,9 +95,6 @@ class Retries:
         attempts = Attempts(effect, began + timeout, _PACE, _FINAL)
         try:
             while attempts.may_repeat(error) and not self._has_ended():
-                if isinstance(error, VersionError) and tells_of_pause(error):
-                    # Only a deployment would help. Outside of a pause, this ends as a timeout, too.
-                    raise TimedOutError(str(error), outcome=attempts.outcome) from error
                 pause = attempts.next_pause(self._loop.time())
                 if pause:
                     with suppress(TimeoutError):

@@ -143,7 +143,7 @@ def test_a_converter_that_raises_is_named_with_its_line_and_the_path_of_the_valu
 
     result = shop.try_release(dict[str, list[new]])
 
-    line = f"in to_euros (test_exact_conversions.py, line {to_euros.__code__.co_firstlineno + 1})"
+    line = f"in to_euros (test_conversions_exact.py, line {to_euros.__code__.co_firstlineno + 1})"
     price = "['price']" if issubclass(new, dict) else ".price"
     (fault,) = result.faults
     assert fault == (
@@ -166,7 +166,7 @@ def test_a_result_of_another_type_is_named_with_the_converter_and_the_path():
     (fault,) = result.faults
     assert fault == (
         "values has a convert= whose NoneType lacks the new type, in to_price"
-        f" (test_exact_conversions.py, line {to_price.__code__.co_firstlineno}), for the value at"
+        f" (test_conversions_exact.py, line {to_price.__code__.co_firstlineno}), for the value at"
         " values[1]"
     )
 
@@ -178,5 +178,5 @@ def test_in_a_task_the_number_of_the_message_is_the_place():
 
     (fault,) = shop.try_release(Annotated[Decimal, Was(int, convert=to_euros)]).faults
 
-    assert "raised DivisionByZero in to_euros (test_exact_conversions.py, line" in fault
+    assert "raised DivisionByZero in to_euros (test_conversions_exact.py, line" in fault
     assert fault.endswith(f"(number {number})")

@@ -6,7 +6,8 @@ application brings. This module does not know their commands or state.
 A second process, such as a second worker of uvicorn, would have another state, and requests would
 reach either. A data directory prevents that with its lock. A node without one locks the sockets
 of its web server instead: a worker has the server's socket before its application starts.
-granian's workers may open theirs later, so they lock their parent process.
+granian's workers may open theirs later, so they lock their parent process. A second one only warns,
+because a reload starts the new worker before the old one has ended.
 """
 
 from __future__ import annotations
@@ -171,18 +172,31 @@ def as_only_process() -> Generator[None]:
         ConfigError: another process has a node at one of them.
     """
     try:
-        sockets = sorted(served_sockets() | _future_sockets())
+        sockets = sorted(served_sockets())
     except OSError as error:
         _log.warning("cannot check for other workers: %s. %s", error, REMEDY)
         sockets = []
     with ExitStack() as stack:
         for served in sockets:
-            with _mutex:
-                if served not in _unlock_functions:
-                    _unlock_functions[served] = _lock_socket(served)
-                _node_counts[served] += 1
-            stack.callback(_release_socket, served)
+            stack.enter_context(_holding_socket(served))
+        for served in _future_sockets():
+            try:
+                stack.enter_context(_holding_socket(served))
+            except ConfigError as error:
+                _log.warning("unless this is a reload: %s", error)
         yield
+
+
+@contextmanager
+def _holding_socket(served: ServedSocket) -> Generator[None]:
+    with _mutex:
+        if served not in _unlock_functions:
+            _unlock_functions[served] = _lock_socket(served)
+        _node_counts[served] += 1
+    try:
+        yield
+    finally:
+        _release_socket(served)
 
 
 def _future_sockets() -> set[ServedSocket]:

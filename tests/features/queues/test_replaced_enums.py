@@ -90,14 +90,26 @@ def test_a_part_with_a_new_name_gets_the_converted_member():
     assert read(new, write_body([old(FirstPlan.GOLD)], {})) == new(tier=Plan.PLATINUM)
 
 
-def test_the_version_decides_if_the_writer_had_neither_enum_exactly():
+def test_if_the_writer_had_neither_enum_exactly_the_trial_finds_the_doubt():
     shop = Deployment(FirstPlan)
     shop.enqueue(Enum("Plan", {"GOLD": "gold"}).GOLD, "client", version=1)
 
-    shop.release(MarkedPlan)
-    shop.enqueue(Enum("Plan", {"GOLD": "gold"}).GOLD, "client", version=2)
+    (fault,) = shop.try_release(MarkedPlan).faults
 
-    assert shop.read_tasks() == [Plan.PLATINUM, Plan.GOLD]
+    assert "value has a value that has both the earlier and the new type" in fault
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_an_enum_that_the_writer_had_beside_the_earlier_one_stays_itself(is_alone):
+    priority = Enum("Priority", {"LOW": 1, "HIGH": 2})
+    severity = Enum("Severity", {"LOW": 1, "HIGH": 2, "FATAL": 3})
+    grown = Enum("Severity", {"LOW": 1, "HIGH": 2, "FATAL": 3, "NONE": 4})
+    shop = Deployment(list[priority | severity])
+    shop.enqueue([severity.LOW] if is_alone else [severity.LOW, priority.LOW], "view")
+
+    shop.release(list[Annotated[grown, Was(priority | grown, convert=lambda _: grown.NONE)]])
+
+    assert shop.read_tasks() == [[grown.LOW] if is_alone else [grown.LOW, grown.NONE]]
 
 
 def test_an_attribute_without_the_mark_keeps_the_member_of_that_name_or_is_refused():

@@ -11,6 +11,7 @@ from harness.state.reviewed_shops import Deployment
 from rafthttp import AsyncClient, Node, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues.arguments import is_written_by_command, write_body
+from rafthttp.features.queues.records import BODY_SIZE_BYTES_MAX
 from rafthttp.features.queues.task_versions import add_version, read_version, remove_version
 from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.values.packing import unpack
@@ -71,6 +72,13 @@ async def test_a_client_records_it_if_it_has_the_node(
             await bare.enqueue("bill", 450)
 
         assert list_versions(node) == [recorded, None]
+
+
+def test_the_largest_task_is_sent_without_a_version():
+    body = write_body([bytes(BODY_SIZE_BYTES_MAX - 12)], {})
+
+    assert len(body) <= BODY_SIZE_BYTES_MAX
+    assert add_version(body, 7) is body
 
 
 def model(kind, default):

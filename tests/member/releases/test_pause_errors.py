@@ -10,6 +10,7 @@ from harness.state.shop_releases import call
 from harness.waiting import until
 from rafthttp import AsyncClient, Node, TimedOutError, VersionError
 from rafthttp.node.web.failed_requests import Visit
+from rafthttp.state.builtin.versions import Versions
 
 
 def is_maintenance(error):
@@ -38,8 +39,9 @@ async def test_an_old_worker_of_a_new_member_tells_of_the_pause(tmp_path):
             await old.raft.snapshot()
         await host.start(Node(EuroShop, data_dir=tmp_path), is_successor=True)
         worker = await host.add(CentShop)
+        await worker.call(Versions.end_pause, 0)  # it ends nothing, but opens the session
         with pytest.raises(TimedOutError, match="this worker runs another program") as caught:
-            await worker.call(CentShop.add, 100, timeout=2)
+            await worker.call(CentShop.add, 100, timeout=1)
         assert is_maintenance(caught.value)
 
 

@@ -40,7 +40,6 @@ AT_ADDRESS = "another process already runs a node at "
         ("RAFTHTTP_DATA_DIR=data uvicorn", "/data is in use by"),
         (f"{GUNICORN} --preload", f"{AT_ADDRESS}127.0.0.1:8000"),
         (f"RAFTHTTP_DATA_DIR=data {GUNICORN} --preload", "/data is in use by"),
-        ("granian --interface asgi --port 8000", AT_ADDRESS),  # it has no socket in the lifespan
         *(
             pytest.param(server, AT_ADDRESS, marks=pytest.mark.soak)
             for server in (
@@ -61,6 +60,16 @@ def test_a_second_worker_is_refused_with_the_remedy(
         running.stop(signal.SIGKILL)  # some servers miss a SIGTERM while they start
         assert REMEDY in running.output()
         assert terminal.local(reason) in running.output()
+
+
+def test_a_second_worker_of_granian_warns_since_it_may_be_that_of_a_reload(tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP)
+    with Terminal(tmp_path) as terminal:
+        running = terminal.start("granian --interface asgi --port 8000 --workers 2 app:app")
+        wait_until(
+            lambda: running.output().count("node runs in") > 1 and REMEDY in running.output()
+        )
+        assert f"unless this is a reload: {AT_ADDRESS}" in running.output()
 
 
 def test_two_granians_with_one_worker_each_both_start(tmp_path: Path) -> None:

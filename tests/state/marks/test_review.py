@@ -88,6 +88,24 @@ def test_a_renumbered_level_is_found_in_a_model_that_holds_only_values():
     assert mentions(shop.try_release(new).faults, "Ticket.level has a stored value")
 
 
+WithFallback = Annotated[
+    Literal["open", "solved", "unknown"],
+    Was(OldStatus, convert=lambda old: {"closed": "solved"}.get(old, "unknown")),
+]
+
+
+def test_a_fallback_is_no_excuse_if_another_value_becomes_the_skipped_one():
+    def upgrade(old):
+        return "gold" if old == "silver" else "platinum"
+
+    shop = Deployment(OldPlan)
+    shop.store("gold")
+
+    result = shop.try_release(Annotated[Literal["gold", "platinum"], Was(OldPlan, convert=upgrade)])
+
+    assert mentions(result.faults, "Shop.values has a stored value")
+
+
 class _Migrating:
     @migration(version=2)
     def upgrade(self) -> None:
@@ -100,10 +118,18 @@ class _Migrating:
         (OldPlan, Plan, "gold", {"oldest": 1}),
         (OldPlan, Plan, "gold", {"mixin": _Migrating}),
         (OldStatus, Annotated[NewStatus, Was(OldStatus, convert=lambda _: "solved")], "open", {}),
+        (OldStatus, WithFallback, "open", {}),
         (int | str, Annotated[int, Was(int | str, convert=lambda text: int(text) * 100)], 450, {}),
         (str, Annotated[NewStatus, Was(str, convert=lambda _: "solved")], "open", {}),
     ],
-    ids=["code for both", "a migration", "a constant converter", "no list", "from text"],
+    ids=[
+        "code for both",
+        "a migration",
+        "a constant converter",
+        "a fallback",
+        "no list",
+        "from text",
+    ],
 )
 def test_where_a_program_may_rely_on_the_skip_the_trial_only_warns(old, new, value, release):
     shop = Deployment(old)
@@ -139,8 +165,9 @@ def test_a_whole_number_among_decimals_is_warned_of_when_they_become_cents():
             "open",
         ),
         (str, Annotated[OldStatus, Was(str, convert=str.lower)], "open"),
+        (int | None, Annotated[str | None, Was(int | None, convert=str)], None),
     ],
-    ids=["distinct", "None in both", "a partial table", "an unchanged value"],
+    ids=["distinct", "None in both", "a partial table", "an unchanged value", "None for a class"],
 )
 def test_a_release_that_reads_each_value_rightly_gets_no_warning(old, new, value):
     shop = Deployment(old)
@@ -285,6 +312,19 @@ def test_a_text_that_has_only_become_a_date_may_still_fit_the_next_converter():
 
     assert mentions(shop.release(Annotated[bytes, Was(date, convert=to_bytes)]), BOTH_TYPES)
     assert shop.read_tasks() == [b"2026-01-02"]
+
+
+def test_a_list_that_has_only_become_a_tuple_may_still_fit_the_next_converter():
+    def join(tags: tuple[str, ...]) -> str:
+        return ",".join(tags)
+
+    shop = Deployment(list[str])
+    shop.enqueue(["a", "b"])
+    shop.release(Annotated[tuple[str, ...], Was(list[str], convert=tuple)])
+
+    shop.release(Annotated[str, Was(tuple[str, ...], convert=join)])
+
+    assert shop.read_tasks() == ["a,b"]
 
 
 def test_a_mark_with_both_earlier_types_converts_the_cents_without_a_warning():

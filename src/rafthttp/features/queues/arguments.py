@@ -157,7 +157,7 @@ class TaskSignature:
             source, trees, kwargs, parts = unpack(remove_version(body))
             table = state_table if source == _SOURCE_COMMAND else method.table
             if earlier and source != _SOURCE_COMMAND:
-                enums = earlier.choose_enums(table, parts, version)
+                enums = earlier.choose_enums(table, parts)
                 table, parts = earlier.adapt(table, [trees, kwargs], parts, enums)
             elif earlier:
                 table = earlier.adapt_for_command(table, [trees, kwargs])
@@ -196,7 +196,7 @@ class TaskSignature:
         if source == _SOURCE_COMMAND:
             table = earlier.adapt_for_command(fit.table, [trees, kwargs])
         else:
-            enums = earlier.choose_enums(fit.definition.table, parts, read_version(body))
+            enums = earlier.choose_enums(fit.definition.table, parts)
             table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts, enums)
         values = _read_known(table, [trees, list(kwargs.values())])
         earlier.convert({"values": values}, inspect_for and inspect_for(enums))

@@ -8,13 +8,11 @@ either, and its `Parts` must tell.
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Any, NamedTuple
 
 from rafthttp.features.queues.parts import ALL_MEMBERS, Parts, checksum_members
-from rafthttp.state.encoding.part_places import Place
-from rafthttp.state.marks.mark_history import MarkHistory
 from rafthttp.state.marks.retyping import find_enums
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import changes_type, present_kind
@@ -30,12 +28,10 @@ class _Replacement(NamedTuple):
 
     Attributes:
         successors: the enums that its part has now, or the parts that take over its value.
-        version: of the release that has brought the mark, or 0 if that is not known.
     """
 
     earlier: type[Enum]
     successors: frozenset[type[Enum]]
-    version: int
 
 
 class EnumReading(NamedTuple):
@@ -56,30 +52,21 @@ class ReplacedEnums:
     """Knows the enums that the marks of a task replace. Without any, the object is false.
 
     Args:
-        all_parts: of the task and of each class that it may get, by their holders.
-        history: of the state machine's marks, if format 2 is active.
+        all_parts: of the task, and of each class that it may get.
     """
 
-    def __init__(
-        self, all_parts: Mapping[Any, Mapping[str, Typed]], history: MarkHistory | None
-    ) -> None:
+    def __init__(self, all_parts: Iterable[Mapping[str, Typed]]) -> None:
         self._replacements: list[_Replacement] = []
-        for holder, parts in all_parts.items():
-            for name, part in parts.items():
+        for parts in all_parts:
+            for part in parts.values():
                 earlier_enums, successors = _compare_enums(part, parts)
-                change = None
-                if earlier_enums and history is not None:
-                    change = history.find_change(Place(holder, name), part.marks)
-                version = 0 if change is None else change.version
-                self._replacements += [
-                    _Replacement(earlier, successors, version) for earlier in earlier_enums
-                ]
+                self._replacements += [_Replacement(one, successors) for one in earlier_enums]
 
     def __bool__(self) -> bool:
         return bool(self._replacements)
 
-    def choose(self, table: ClassTable, parts: Parts, version: int | None) -> EnumReading:
-        """Decide for each name in a message. `version` is that of its writer, if it is known."""
+    def choose(self, table: ClassTable, parts: Parts) -> EnumReading:
+        """Decide for each name in a message. In doubt, it means the enum that has it now."""
         reading = EnumReading({}, {}, set())
         if not self._replacements:
             return reading
@@ -89,6 +76,7 @@ class ReplacedEnums:
                 one
                 for one in self._replacements
                 if one.earlier in table.rows and one.earlier is not named
+                if table.names[one.earlier] not in parts  # or the writer has had both enums
                 if named in one.successors or (named is None and ALL_MEMBERS in used)
                 if _rate_fit(one.earlier, used)
             ]
@@ -97,10 +85,9 @@ class ReplacedEnums:
             best = max(fitting, key=lambda one: _rate_fit(one.earlier, used))
             rating = _rate_fit(best.earlier, used)
             own_rating = 0 if named is None else _rate_fit(named, used)
-            is_dated = version is not None and best.version != 0
-            if rating > own_rating or (rating == own_rating and _is_before(version, best.version)):
+            if rating > own_rating:
                 reading.earlier[name] = best.earlier
-            elif rating == own_rating and not is_dated:
+            elif rating == own_rating:
                 reading.namesakes[named] = best.earlier
         for name, used in parts.items():
             kind: Any = reading.earlier.get(name) or table.classes.get(name)
@@ -108,10 +95,6 @@ class ReplacedEnums:
             if is_earlier and used.get(ALL_MEMBERS) not in (None, checksum_members(kind)):
                 reading.mismatched.add(kind)
         return reading
-
-
-def _is_before(version: int | None, mark_version: int) -> bool:
-    return version is not None and version < mark_version
 
 
 def _compare_enums(

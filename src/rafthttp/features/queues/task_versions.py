@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from rafthttp.features.queues.records import BODY_SIZE_BYTES_MAX
+
 _ARRAY_OF_FOUR: Final = b"\x94"
 _VERSIONED_HEAD: Final = b"\x94\x92"
 _UINT_64: Final = b"\xcf"
@@ -16,10 +18,11 @@ _VERSION_END: Final = _VERSION_AT + 8
 
 
 def add_version(body: bytes, version: int | None) -> bytes:
-    """Return a task's body with the version of its writer, if that is known."""
+    """Return a task's body with the version of its writer, if that is known and fits."""
     if version is None or not 0 <= version < 1 << 64:
         return body
-    return _VERSIONED_HEAD + body[1:2] + _UINT_64 + version.to_bytes(8) + body[2:]
+    versioned = _VERSIONED_HEAD + body[1:2] + _UINT_64 + version.to_bytes(8) + body[2:]
+    return versioned if len(versioned) <= BODY_SIZE_BYTES_MAX else body
 
 
 def read_version(body: bytes) -> int | None:

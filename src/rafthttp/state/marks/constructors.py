@@ -53,7 +53,8 @@ class EarlierConstructors:
             for name, part in own.items():
                 known = fit.definition.types.classes[kind]
                 is_new = _has_new_default(kind, known, name, part.default)
-                is_new = is_new or _has_new_items(kind, known, name, part.default)
+                if not part.by_first_rules:
+                    is_new = is_new or _has_new_items(kind, known, name, part.default)
                 if is_new and _can_switch(kind, name):
                     self.defaults.setdefault(kind, {})[name] = part.default
         self._has_parts = any(parts.values())

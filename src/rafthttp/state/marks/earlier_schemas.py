@@ -21,12 +21,15 @@ class EarlierPart(NamedTuple):
         default: the earlier one, which may be `NO_DEFAULT`.
         is_retyped: false if only the default changes.
         is_earlier: in a query, which may give either type, it recognizes a value of the earlier.
+        by_first_rules: before `EXACT_CONVERSIONS_SINCE`, a command finds no class by its earlier
+            tag, and gets the new items in a default that equals the earlier one.
     """
 
     annotation: Any
     default: Any
     is_retyped: bool
     is_earlier: Callable[[Any], bool] | None = None
+    by_first_rules: bool = False
 
 
 PartsOf: TypeAlias = Callable[[type], Mapping[str, EarlierPart]]
@@ -107,7 +110,7 @@ def _give_earlier_tags(
         tags = []
         for kind, field in _list_tag_fields(choice, names[0], definitions):
             part = parts_of(kind).get(names[0])
-            if part is None or not part.is_retyped:
+            if part is None or not part.is_retyped or part.by_first_rules:
                 tags += [tag] if tag in _list_literals(field) else []
             elif earlier := _list_literals(_build_schema(part.annotation, None)):
                 is_of_query = part.is_earlier is not None

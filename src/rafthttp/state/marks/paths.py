@@ -5,12 +5,15 @@ from __future__ import annotations
 import reprlib
 from collections import deque
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from rafthttp.state.encoding.part_places import Place
 from rafthttp.state.values import library
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import ClassTable
+
+_OBJECTS_MAX: Final = 300_000
+"""The search takes a few seconds for so many, and it counts towards the time of a migration."""
 
 
 class ValuePath(NamedTuple):
@@ -45,21 +48,23 @@ class _Step(NamedTuple):
 def find_path(
     table: ClassTable, fields: Mapping[str, Any], place: Place, wanted: Any
 ) -> ValuePath | None:
-    """Return a shortest path to a value in a place, or None if no field leads there."""
+    """Return a path to a value in a place, or None if a bounded search finds none."""
     is_field = isinstance(place.holder, str)
-    waiting = deque(
+    roots = (
         _Step(value, None, "{}", name, False, is_field and name == place.name)
         for name, value in fields.items()
     )
+    levels: list[Iterator[_Step]] = [roots]
     seen: set[tuple[int, bool]] = set()
-    while waiting:
-        step = waiting.popleft()
-        if step.is_in_place and step.value is wanted:
+    while levels and len(seen) < _OBJECTS_MAX:
+        step = next(levels[-1], None)
+        if step is None:
+            levels.pop()
+        elif step.is_in_place and step.value is wanted:
             return _spell(step)
-        visit = (id(step.value), step.is_in_place)
-        if type(step.value) not in SCALARS and visit not in seen:
-            seen.add(visit)
-            waiting += _list_children(table, step, place)
+        elif type(step.value) not in SCALARS and (id(step.value), step.is_in_place) not in seen:
+            seen.add((id(step.value), step.is_in_place))
+            levels.append(_list_children(table, step, place))
     return None
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import inspect
+from collections import deque
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from enum import Enum
@@ -22,6 +23,8 @@ from rafthttp.state.values.annotations.types import Types
 
 _SAMPLES: Final = (7, 7.5, Decimal("7.5"), "7")
 """Each stands for all values of its class, if both types have that class."""
+_UNLISTED: Final = "\0unlisted"
+"""No `Literal` or enum has this value, so only a converter's fallback gives it a result."""
 
 
 class ConverterProbe:
@@ -35,12 +38,11 @@ class ConverterProbe:
     def would_revalue(self, value: Any) -> bool:
         """Return whether the converter does more to a value than give it another type.
 
-        It does not if the result is equal, has the same text, or is a member with that value.
+        It does not if the result is equal, has the same text, or is a member with that value. Nor
+        does it if that holds for each item of another kind of sequence.
         """
         try:
-            result = self._retyping.convert(copy.deepcopy(value))
-            plain = result.value if isinstance(result, Enum) else result
-            return bool(plain != value) and str(plain) != str(value)
+            return not _means_the_same(self._retyping.convert(copy.deepcopy(value)), value)
         except Exception:  # noqa: BLE001 - see above
             return False
 
@@ -62,6 +64,8 @@ class ConverterProbe:
         retyping = self._retyping
         if not retyping.is_present(value):
             return False
+        if value is None and retyping.mark is not None and isinstance(retyping.mark.convert, type):
+            return False  # nobody means `convert=str` to give "None"
         is_whole_decimal = type(value) is int and self._had_decimals  # as in `Order(price=5)`
         is_earlier = is_whole_decimal or retyping.has_type(self._earlier, value, is_exact=False)
         return is_earlier and self._would_differ(value, value)
@@ -79,31 +83,54 @@ class ConverterProbe:
         """Whether the earlier type has exactly one `Literal` or enum among its alternatives."""
         return sum(map(is_listing, flattened([self._earlier]))) == 1
 
-    @cached_property
-    def maps_each_value(self) -> bool:
-        """Whether the earlier type lists its values, and each gets a result of its own.
+    def has_own_result(self, value: Any) -> bool:
+        """Return whether the converter was certainly written for a value that it skips.
 
-        Then the converter was written for all of them. `lambda _: "solved"` may rely on a skip.
+        For that, each value of the earlier type needs a result of its own: `lambda _: "solved"` may
+        rely on the skip. So may the fallback in `table.get(old, "unknown")`, unless the converter
+        also turns another value into the skipped one.
         """
+        results = self._listed_results
+        if value is None or results is None:
+            return False
+        return value in results or not self._gets_fallback(value)
+
+    def _gets_fallback(self, value: Any) -> bool:
+        try:
+            return bool(self._retyping.convert(value) == self._retyping.convert(_UNLISTED))
+        except Exception:  # noqa: BLE001 - see above
+            return False
+
+    @cached_property
+    def _listed_results(self) -> list[Any] | None:
+        """The result for each earlier value, if the type lists them and all results differ."""
         alternatives = flattened([self._earlier])
         if not all(is_listing(kind) or kind.annotation is NoneType for kind in alternatives):
-            return False
+            return None
         results: list[Any] = []
         try:
             for value in self._list_values(self._earlier):
                 result = self._retyping.convert(value)
                 if result in results:
-                    return False
+                    return None
                 results.append(result)
         except Exception:  # noqa: BLE001 - see above
-            return False
-        return True
+            return None
+        return results
 
     def _list_values(self, kind: Kind) -> Iterator[Any]:
         """Yield the values of a type's literals and enums as they are stored, without None."""
         for one in filter(is_listing, flattened([kind])):
             values = one.values if isinstance(one, LiteralKind) else one.annotation
             yield from (self._retyping.as_stored(value) for value in values if value is not None)
+
+
+def _means_the_same(result: Any, argument: Any) -> bool:
+    sequences = (list, tuple, deque)
+    if isinstance(result, sequences) and isinstance(argument, sequences):
+        return len(result) == len(argument) and all(map(_means_the_same, result, argument))
+    plain = result.value if isinstance(result, Enum) else result
+    return bool(plain == argument) or str(plain) == str(argument)
 
 
 def find_parameter_type(convert: Callable[[Any], Any]) -> Kind | None:

@@ -27,14 +27,15 @@ _LACKING: Final = object()
 class RemovedParts:
     """The parts that this program still has, with the mark `Removed`, and the active one lacks.
 
+    `by_first_rules` says whether the active version is from before `EXACT_CONVERSIONS_SINCE`.
+
     Attributes:
         fields: the names of such fields.
         attributes: by class, the names of such attributes.
         search: finds the objects of these classes.
-        by_first_rules: whether the active version is from before `EXACT_CONVERSIONS_SINCE`.
     """
 
-    def __init__(self, fit: Fit) -> None:
+    def __init__(self, fit: Fit, *, by_first_rules: bool = False) -> None:
         self._fit = fit
         self.fields = sorted(fit.parts[FIELDS].removed)
         self.attributes = fit.table.removed_parts
@@ -43,7 +44,7 @@ class RemovedParts:
             fit.table.classes[owner]: frozenset(fit.find_maybe_moved(owner).values())
             for owner in fit.active.maybe_moved.keys() & fit.parts.keys()
         }
-        self.by_first_rules = False
+        self._by_first_rules = by_first_rules
         self._with_enum_values = set(filter(stores_enum_values, self.attributes))
         self._warned: set[str] = set()
 
@@ -69,7 +70,7 @@ class RemovedParts:
         for name in self.attributes.get(kind, ()):
             value = search.part_of(kind, holder, name, _LACKING)
             default = known.defaults.get(name, _LACKING)
-            if kind in self._with_enum_values and not self.by_first_rules:
+            if kind in self._with_enum_values and not self._by_first_rules:
                 # pydantic leaves a default as it is written, and gives any other member its value.
                 value = value.value if isinstance(value, Enum) else value
                 default = default.value if isinstance(default, Enum) else default

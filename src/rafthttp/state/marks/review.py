@@ -180,12 +180,22 @@ class Review:
             if marks.is_removed or (change is not None and writer.version == change.version):
                 continue
             self._note_results(marks, marked, items)
-            namesakes = self._stored_namesakes if writer.is_command else writer.namesakes
+            namesakes = self._stored_namesakes if writer.is_command else self._confirm(writer)
             if skipped := self._find_skipped(marked, items, namesakes):
                 is_old = change is not None and not writer.may_be_new
                 is_fault = is_old and self._is_certainly_wrong(marked, skipped)
                 self._skipping_marks.add(marked.mark)
                 concerns.append(Concern(f"{name} has a value {SKIPPED}", is_fault))
+
+    def _confirm(self, writer: TaskWriter) -> _Namesakes:
+        """Return a writer's namesakes, unless the active release has both enums under own names."""
+        table = self._fit.table
+        active = self._fit.active.classes
+        return {
+            present: earlier
+            for present, earlier in writer.namesakes.items()
+            if not (table.names.get(present) in active and table.names.get(earlier) in active)
+        }
 
     def _find_skipped(
         self, marked: Retyping, values: list[Any], namesakes: _Namesakes
@@ -200,8 +210,8 @@ class Review:
         ]
 
     def _is_certainly_wrong(self, marked: Retyping, skipped: list[Any]) -> bool:
-        is_listed = any(value is not None for value in skipped)
-        return is_listed and self._has_only_old_values and self._probe(marked).maps_each_value
+        probe = self._probe(marked)
+        return self._has_only_old_values and any(map(probe.has_own_result, skipped))
 
     def _judge_ages(
         self,

@@ -255,6 +255,8 @@ class ExactRules(Rules):
         active: Description,
         was_format_1: bool,
         has_earlier_dumps: bool,
+        *,
+        converts_by_first_rules: bool = False,
     ) -> None:
         super().__init__(machine)
         definition = machine._definition
@@ -268,6 +270,7 @@ class ExactRules(Rules):
         self.compared = for_comparing(self.table, was_format_1)
         self.answers = copy.copy(self.table)
         self.has_earlier_dumps = has_earlier_dumps
+        self.converts_by_first_rules = converts_by_first_rules
         self.why_too_old = self._why_too_old()
         imitates_active = self.why_too_old is None  # or it runs no command before its activation
         faults = fit.faults + (find_constructor_faults(fit) if imitates_active else [])
@@ -290,7 +293,7 @@ class ExactRules(Rules):
 
     def _follow_marks(self, fit: Fit) -> None:
         """Prepare what the marks of this program, and of earlier releases, need for each call."""
-        removed = RemovedParts(fit)
+        removed = RemovedParts(fit, by_first_rules=self.converts_by_first_rules)
         retyped = RetypedParts(fit)
         moved = LateValues(fit)
         if self.why_unfit is None:
@@ -309,6 +312,11 @@ class ExactRules(Rules):
         self._query_constructors = EarlierConstructors(fit, of_queries, has_earlier_dumps=True)
         if not self.has_earlier_dumps:
             parts = find_described_parts(fit)
+        if self.converts_by_first_rules:
+            parts = {
+                kind: {name: part._replace(by_first_rules=True) for name, part in own.items()}
+                for kind, own in parts.items()
+            }
         self._constructors = EarlierConstructors(
             fit, parts, has_earlier_dumps=self.has_earlier_dumps
         )

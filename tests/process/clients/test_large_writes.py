@@ -64,7 +64,7 @@ def members(directory, count):
         (1, "set", "local", 100, MIB, SIZED_MIB),
         (1, "call", "tcp", 100, 990_000, SIZED_MIB),
         (1, "enqueue", "tcp", 100, MIB, SIZED_MIB),
-        (1, "call", "local", 10, 16 * MIB - 1024, SIZED_MIB + 250),  # more than the budget takes
+        (1, "call", "local", 10, 16 * MIB - 1024, SIZED_MIB + 400),  # more than the budget takes
         (3, "set", "local", 100, MIB, SIZED_MIB),
     ],
 )

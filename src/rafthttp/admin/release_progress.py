@@ -10,11 +10,12 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from rafthttp.http.drains import DRAIN_EFFECT
 from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.state.encoding.schema import sources_differ
 
 _PAUSED: Final = "the application is paused"
-_DRAINING: Final = "a drain lets no task or job begin"
+_DRAINING: Final = f"a drain {DRAIN_EFFECT}"
 _RESUME: Final = "`rafthttp release resume`"
 
 

@@ -14,6 +14,10 @@ DRAIN_SECONDS: Final = 60.0
 AFTER_DRAIN: Final = "after-drain "
 """With a drain's index, this is the body of a `release.pause` that needs that drain to go on."""
 
+DRAIN_EFFECT: Final = "lets no task or job begin"
+"""Reports and metrics describe a drain with these words."""
+DRAIN_HAS_ENDED: Final = "The drain has ended, so tasks and jobs begin again"
+
 _POLL_SECONDS: Final = 0.2
 _ENDLESS_SECONDS: Final = 5.0
 """A drain waits only this long for a job without a schedule. Many such jobs never return."""

@@ -19,6 +19,7 @@ from rafthttp.features.jobs.report import JobSummary
 from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
 from rafthttp.features.text import time_text
+from rafthttp.http.drains import DRAIN_EFFECT
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.lost_voters import RECOVERY
 from rafthttp.member.monitoring.clocks import ClockOffset, describe_wrong_clocks
@@ -307,7 +308,7 @@ def _find_newest_release(reports: Mapping[str, ServerReport]) -> ReleaseReport:
 
 
 def _describe_drain(release: ReleaseReport) -> str:
-    remark = f"Since {time_text(release.drained_at)}, a drain lets no task or job begin."
+    remark = f"Since {time_text(release.drained_at)}, a drain {DRAIN_EFFECT}."
     if release.pause_index:
         return remark
     return (

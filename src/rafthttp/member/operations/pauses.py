@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from rafthttp.http.administrator import PauseProgress
-from rafthttp.http.drains import AFTER_DRAIN
+from rafthttp.http.drains import AFTER_DRAIN, DRAIN_HAS_ENDED
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.messages import OUTCOME_HEADER, PAUSE_STATED
 from rafthttp.member.agreement import Agreement
@@ -310,7 +310,7 @@ async def _end_drain(agreement: Agreement) -> ForwardResponse:
         if pause.index:
             raise _RefusedError(503, "a pause has just begun, and goes on. Try again")
         await pause.end_drain(pause.drain_index)
-    return _respond(["The drain has ended, so tasks and jobs begin again. Nothing is paused"])
+    return _respond([f"{DRAIN_HAS_ENDED}. Nothing is paused"])
 
 
 def _check_active_rules(reports: _Reports, active_version: int) -> None:

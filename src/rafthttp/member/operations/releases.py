@@ -11,6 +11,7 @@ import logging
 from collections.abc import Collection
 from typing import Final
 
+from rafthttp.http.drains import DRAIN_EFFECT
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.operations.administrators import response_for
@@ -171,7 +172,7 @@ async def _end_hold(raft: Raft, agreement: Agreement, summary: str) -> ForwardRe
     if agreement.pause.index:
         lines.append("The cluster is still paused. To go on, run `rafthttp release resume`")
     elif agreement.pause.drain_index:
-        lines.append("A drain still lets no task or job begin. Run `rafthttp release resume`")
+        lines.append(f"A drain still {DRAIN_EFFECT}. Run `rafthttp release resume`")
     return ForwardResponse(200, json.dumps(lines).encode())
 
 

@@ -22,6 +22,7 @@ from prometheus_client.registry import Collector
 from rafthttp.features.feature import Family
 from rafthttp.host.host import Host
 from rafthttp.host.protocol.questions import METRICS, WorkerQuestion, ask_blocking
+from rafthttp.http.drains import DRAIN_EFFECT
 from rafthttp.member.monitoring.verdicts import judge_member
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
@@ -136,7 +137,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         ("log_damaged", "1 while it cannot read an entry of its log.", damaged),
         ("release_held", "1 while an operator holds the active release.", held),
         ("release_paused", "1 while an operator has paused the application.", paused),
-        ("release_draining", "1 while a drain lets no task or job begin.", draining),
+        ("release_draining", f"1 while a drain {DRAIN_EFFECT}.", draining),
         ("release_trial_failed", "1 on a leader whose new release has failed its trial.", failed),
         ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
         ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),

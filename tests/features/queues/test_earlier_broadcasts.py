@@ -78,6 +78,14 @@ CHANGES = {
     "replaced class": (FirstMoney, ReplacedMoney, Money, Money(EUROS), FirstMoney(450)),
 }
 
+# The published value also has the earlier type, and `convert` would give another value for it.
+AMBIGUOUS = {
+    "published literal has both types",
+    "list of literals",
+    "kept literal",
+    "narrowed union",
+}
+
 
 def heard(kind, body):
     return build_value_reader(kind)(body)
@@ -109,7 +117,9 @@ def test_subscribers_of_three_releases_get_their_own_types(change, form, caplog)
     assert repr(heard(list[clean], body)[0].price) == repr(published)
     assert repr(heard_in_first_body(list[clean], body)[0].price) == repr(published)
     assert_same(order.price, published)
-    assert not caplog.messages
+    warning = "Order.price has a value in a broadcast that has both the earlier and the new type"
+    expected = [warning] if change in AMBIGUOUS else []
+    assert [message.partition(". ")[0] for message in caplog.messages] == expected
 
 
 def test_a_typed_dictionary_in_an_object_is_converted_back():

@@ -1,5 +1,6 @@
 """Three real members take a drained release under load, and no deployment repeats a task."""
 
+import re
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -12,6 +13,7 @@ from harness.waiting import wait_until
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 DRAIN = ("rafthttp", "release", "pause", "--drain")
+RUNS_UNFINISHED = 5
 
 
 class Mail(NamedTuple):
@@ -39,6 +41,11 @@ class MailingCluster(TypedCluster):
         program = self.spawn(library, member, *DRAIN)
         wait_until(lambda: not program.running, "the command ends")
         return program.stop(), program.output()
+
+    def pause_after_drain(self, library, member):
+        """Returns what `drain` does, or None if the command has not paused the cluster."""
+        code, text = self.drain(library, member)
+        return (code, text) if code in (0, RUNS_UNFINISHED) else None
 
     def noted_orders(self, member):
         return self.read(member)["mailed"]["list"]
@@ -78,7 +85,10 @@ def test_only_the_runs_of_a_leader_that_is_killed_in_the_drain_repeat(today, tmp
             assert interrupted
             slow_server.unlink()
             till.start(today, leader)
-            wait_until(lambda: till.drain(today, follower)[0] == 0, "the repeated command succeeds")
+            code, text = wait_until(lambda: till.pause_after_drain(today, follower), "the pause")
+            # The new leader knows of the lost runs only if it was asked before their lease ended.
+            lost_on = set(re.findall(r"on (n\d), whose process was lost", text))
+            assert lost_on == ({till.id(leader)} if code == RUNS_UNFINISHED else set()), text
             assert till.mails() == mails_at_kill, "no task has begun since"
             ended = [mail.order for mail in mails_at_kill if mail.order not in interrupted]
             assert sorted(till.noted_orders(follower)) == sorted(ended)

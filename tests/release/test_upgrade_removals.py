@@ -9,6 +9,14 @@ from harness.waiting import wait_until
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 
+def wait_until_overview_names(cluster, leader, asked):
+    """The command judges by an overview, which a member reuses for half a second."""
+    wait_until(
+        lambda: cluster.request("GET", "/servers", asked).json()["leader"] == cluster.id(leader),
+        "the overview names the leader",
+    )
+
+
 def test_a_removal_is_refused_under_a_leader_of_either_release(today, tmp_path):
     with TypedCluster(tmp_path, 3, "post_office") as cluster:
         old, new, wrong = cluster.members
@@ -24,6 +32,7 @@ def test_a_removal_is_refused_under_a_leader_of_either_release(today, tmp_path):
 
         for leader in (new, old):
             cluster.lead(leader)
+            wait_until_overview_names(cluster, leader, asked=old)
             for words in (["leave", "--url", old], ["remove", "n2"]):
                 with pytest.raises(AssertionError, match=r"the copy of n3 differs.*--force"):
                     cluster.command_line(today, leader, *words, "--timeout=60")

@@ -21,8 +21,9 @@ HEAD: Final = struct.Struct(">6sBB16sQQ")
 _NO_ID: Final = bytes(ID_SIZE_BYTES)
 _NUMBER_END: Final = 1 << 64
 _SPAN_END: Final = 1 << 32
-_ORIGIN_SIZE: Final = slice(24, 28)
-"""The first half of `a`."""
+_ORIGIN_SIZE_START: Final = 24
+_ORIGIN_SIZE_END: Final = 28
+"""The size of an origin is the first half of `a`. mypyc cannot index bytes with a `slice`."""
 
 
 class EnvelopeKind(IntEnum):
@@ -134,7 +135,7 @@ def split_origin(data: bytes) -> tuple[bytes, bytes]:
     """Return the entry of a `StateMachine` without its origin, and that origin."""
     if not data.startswith(_KEYED):
         return data, b""
-    size = int.from_bytes(data[_ORIGIN_SIZE], "big")
+    size = int.from_bytes(data[_ORIGIN_SIZE_START:_ORIGIN_SIZE_END], "big")
     if not 0 < size <= min(ORIGIN_SIZE_BYTES_MAX, len(data) - ENVELOPE_SIZE_BYTES):
         return data, b""
     return data[:-size], data[-size:]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any, cast
 
 import msgspec
 
@@ -81,8 +82,9 @@ async def recover_cluster(
     """
     if isinstance(fsm, type):
         fsm = TypedFSM(fsm, ClusterState)
-    if isinstance(fsm, TypedFSM):
-        fsm = TypedSessionFSM(fsm)
+    # The compiled class shares the ABC cache of `FSM`, so `isinstance` may accept any `FSM`.
+    if TypedFSM in type(fsm).__mro__:
+        fsm = TypedSessionFSM(cast("TypedFSM[Any]", fsm))
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     session_fsm = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     await convert_first_log(session_fsm, log_store, snapshot_store)

@@ -11,7 +11,7 @@ import msgspec
 
 from rafthttp.client.connection import Frame
 from rafthttp.client.invocation import Sendable
-from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.client.order import LOCAL, NoMemberError, NoOwnMemberError
 from rafthttp.features.requests import Use
 from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit
 from rafthttp.http.streams.call_frames import NOT_DONE
@@ -158,7 +158,7 @@ class Rounds(Attempts):
         patience: decides whether the request goes on while no member runs.
         caller_expects_answer: whether a cancellation shows that the member was too slow. That is
             not so for background work, or for a request that is meant to wait at the member.
-        reasons: why each member has failed.
+        reasons: why each member has failed, or a function that says so if the text is costly.
         has_found_member: whether any connection of this round was not refused.
         found_at: the last time that this was so.
         finds_no_member: whether none has listened for a while, and this host is starting none.
@@ -180,7 +180,7 @@ class Rounds(Attempts):
         super().__init__(effect, now + seconds, PACE, final_errors)
         self.patience = patience
         self.caller_expects_answer = caller_expects_answer
-        self.reasons: dict[ServerAddress, str] = {}
+        self.reasons: dict[ServerAddress, str | Callable[[], str]] = {}
         self.has_found_member = False
         self.was_unanswered = False
         self.finds_no_member = False
@@ -209,7 +209,8 @@ class Rounds(Attempts):
             self.was_unanswered = True
         was_cut_short = now >= self.deadline - TIMER_ERROR_SECONDS
         if address not in self.reasons or not was_cut_short:
-            self.reasons[address] = str(error) if address in str(error) else f"{address}: {error}"
+            reason = error.describe if isinstance(error, NoOwnMemberError) else str(error)
+            self.reasons[address] = reason
             is_refused = is_caused_by(error, ConnectionRefusedError)
             self._refused_connection = error if is_refused else None
 
@@ -235,7 +236,7 @@ class Rounds(Attempts):
         """Return the error of a request for which no attempt is left."""
         if self._refusal is not None:
             return self.final(self._refusal)
-        reasons = self.reasons.values()
+        reasons = [_describe_failure(address, reason) for address, reason in self.reasons.items()]
         error: RaftError
         if self.finds_no_member:
             error = ShutdownError("; ".join(reasons))
@@ -244,6 +245,11 @@ class Rounds(Attempts):
             error = kind("; ".join([summary, *reasons]), outcome=self.outcome)
         error.__cause__ = self._refused_connection
         return self.final(error)
+
+
+def _describe_failure(address: ServerAddress, reason: str | Callable[[], str]) -> str:
+    text = reason if isinstance(reason, str) else reason()
+    return text if address in text else f"{address}: {text}"
 
 
 def describe_outcome(outcome: Outcome) -> str:

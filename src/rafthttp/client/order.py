@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from functools import cache
 from typing import Final, Protocol
 
-from rafthttp.raft.errors import ForwardError, RaftError, VersionError
+from rafthttp.raft.errors import ForwardError, Outcome, RaftError, VersionError
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -26,6 +27,24 @@ _LOCAL_RETURN_SECONDS: Final = 0.1
 
 class NoMemberError(ForwardError):
     """Nothing listens where a member should, so waiting for an answer is in vain."""
+
+
+class NoOwnMemberError(NoMemberError):
+    """No member of the client's node runs on this host. The text is made when it is first read.
+
+    Its advice reads files and the stacks of all threads, and nobody needs it if another member
+    answers. Read the text while the caller still waits, because the advice depends on its stack.
+
+    Attributes:
+        describe: returns the text. Unlike the error, it keeps no frames of the call alive.
+    """
+
+    def __init__(self, describe: Callable[[], str]) -> None:
+        super().__init__("no member runs here", outcome=Outcome.DEFINITE)
+        self.describe: Callable[[], str] = cache(describe)
+
+    def __str__(self) -> str:
+        return self.describe()
 
 
 class Local(Protocol):

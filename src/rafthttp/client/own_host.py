@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from rafthttp.client.connection import Frame
 from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.local_socket import LocalSocket
-from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.client.order import LOCAL, NoMemberError, NoOwnMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.features.feature import Features
 from rafthttp.host.greeting import connect_feature
@@ -245,17 +245,20 @@ class OwnHost:
         except BlockingIOError:
             raise ForwardError("it accepts no connection", outcome=Outcome.DEFINITE) from None
         except (FileNotFoundError, ConnectionRefusedError):
-            if self._process.is_worker:
-                text = process.failure or "the member process is still starting"
-            else:
-                whose = f" of the node in {process.origin.module}" if process.origin.file else ""
-                text = f"no member{whose} runs here. {self._remedy()}"
+            if not process.is_worker:
+                raise NoOwnMemberError(self._describe_absence) from None
+            text = process.failure or "the member process is still starting"
         except (OSError, ConfigError) as error:
             text = (
                 f"the local socket cannot be used ({error}). Run this program as the user of the"
                 " web server, or set RAFTHTTP_MEMBERS and RAFTHTTP_CLIENT_KEY_FILE for it"
             )
         raise NoMemberError(text, outcome=Outcome.DEFINITE)
+
+    def _describe_absence(self) -> str:
+        origin = self._process.origin
+        whose = f" of the node in {origin.module}" if origin.file else ""
+        return f"no member{whose} runs here. {self._remedy()}"
 
     def _remedy(self) -> str:
         if is_django_starting():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Final
 
 from rafthttp.host.role import given_role
@@ -32,4 +33,4 @@ def is_running(*functions: tuple[str, str]) -> bool:
 
 def is_django_starting() -> bool:
     """Return whether some thread is seen to load Django's applications, middleware or URLs."""
-    return given_role() is None and is_running(*_DJANGO_START_UP)
+    return "django" in sys.modules and given_role() is None and is_running(*_DJANGO_START_UP)

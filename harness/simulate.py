@@ -6,6 +6,7 @@ servers. Each failing seed is printed with the smallest schedule that still fail
 `--marks` does so with releases that rename, remove, retype and migrate.
 `--site` combines releases with other operations, all kinds of work and all faults.
 `--links` draws a fault for each direction of each link.
+`--loads` draws clients, their calls, and the speeds of links and disks.
 Each failure names a file in `build/failed-runs` that explains it.
 """
 
@@ -30,6 +31,7 @@ from harness.runs.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
 from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.random_links import simulate_random_link_seeds
+from harness.server_simulator.random_loads import simulate_random_load_seeds
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
 from harness.server_simulator.releases.marks import simulate_mark_seeds
 from harness.server_simulator.site import simulate_site_seeds
@@ -70,6 +72,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     kinds.add_argument("--marks", action="store_true", help="simulate releases with migrations")
     kinds.add_argument("--site", action="store_true", help="simulate a whole site")
     kinds.add_argument("--links", action="store_true", help="simulate random faults of links")
+    kinds.add_argument("--loads", action="store_true", help="simulate random loads of clients")
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
         given.seeds = _SEEDS_DEFAULT
@@ -87,7 +90,9 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
     next_line = began + _PROGRESS_SECONDS
     report = Report()
     has_died = False
-    has_servers = given.servers or given.releases or given.marks or given.site or given.links
+    has_servers = any(
+        (given.servers, given.releases, given.marks, given.site, given.links, given.loads)
+    )
     try:
         for part in run_many(
             partial(_run_batch, given, folder),
@@ -114,10 +119,11 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
         _print_releases(report, folder, "simulate_releases", LIMITS)
     elif given.marks:
         _print_seeds(report, folder, "simulate_marks")
-    elif given.links:
+    elif given.links or given.loads:
         for name, count in sorted(report.seen.items()):
             print(f"{count:6} {name}")
-        _print_seeds(report, folder, "simulate_random_links")
+        call = "simulate_random_links" if given.links else "simulate_random_loads"
+        _print_seeds(report, folder, call)
     else:
         for number, failure in enumerate(sorted(report.failures)):
             shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
@@ -144,6 +150,9 @@ def _run_batch(given: argparse.Namespace, folder: Path, seeds: range) -> Report:
     elif given.links:
         run = simulate_random_link_seeds
         command.append("--links")
+    elif given.loads:
+        run = simulate_random_load_seeds
+        command.append("--loads")
     report = Report()
     for seed in seeds:
         repeat = shlex.join([*command, "--first", str(seed)])

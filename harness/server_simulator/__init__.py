@@ -34,6 +34,7 @@ more than slow links or disks carry, `changing_leaders` lets a lock's holder die
 one server a wrong time of day. `queues` runs tasks and broadcasts, and `local_reads` checks what
 hosts read under their leases. In `two_clusters`, clients meet the members of another cluster.
 In `bursts`, they send so many calls at once that members carry them out in large batches.
+`random_loads` draws clients, their calls, and the speeds of links and disks.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

@@ -19,6 +19,7 @@ from typing import Any, Final, cast
 
 from harness.server_simulator.health import SLOW_SECONDS, Health
 from harness.server_simulator.loop import Process, VirtualLoop
+from harness.server_simulator.shared_link import Chunk, SharedLink
 
 # A broken connection is reopened within this time, pauses after failed dials included.
 _BROKEN_SECONDS: Final = 0.5
@@ -27,8 +28,6 @@ _HALF_OPEN_SECONDS: Final = 30.0
 PACKET_BYTES_MAX: Final = 1400
 """A narrow link loses larger writes."""
 _RESET: Final = b""
-_Chunk = bytes | None
-"""A piece of the stream; None for the end of the direction; empty for a reset."""
 
 
 class VirtualTransport(asyncio.Transport):
@@ -49,11 +48,13 @@ class VirtualTransport(asyncio.Transport):
         self._protocol: asyncio.BaseProtocol | None = None
         self._outgoing: deque[bytes] = deque()  # asyncio's write buffer
         self._outgoing_bytes = 0
-        self._flight: deque[tuple[float, _Chunk]] = deque()  # sent, not yet arrived
+        self._link = network.shared_links.get((local, remote))
+        self._unsent_bytes = 0  # in the kernel, until their turn on a shared link
+        self._flight: deque[tuple[float, Chunk]] = deque()  # sent, not yet arrived
         self._flight_bytes = 0
         self._last_arrival = 0.0
         self._timer: Any = None
-        self._inbox: deque[_Chunk] = deque()  # arrived, not yet read
+        self._inbox: deque[Chunk] = deque()  # arrived, not yet read
         self._inbox_bytes = 0
         self._reading = True
         self._scheduled = False
@@ -206,6 +207,7 @@ class VirtualTransport(asyncio.Transport):
         self._inbox.clear()
         self._inbox_bytes = 0
         if silent:
+            self._discard_unsent()
             self._flight.clear()
         else:
             self._launch(_RESET)
@@ -218,7 +220,8 @@ class VirtualTransport(asyncio.Transport):
         if peer is None:
             return
         while self._outgoing:
-            room = network.window_bytes - self._flight_bytes - peer._inbox_bytes
+            held_bytes = self._unsent_bytes + self._flight_bytes + peer._inbox_bytes
+            room = network.window_bytes - held_bytes
             if room <= 0:
                 break
             is_large = len(self._outgoing[0]) > PACKET_BYTES_MAX
@@ -241,7 +244,22 @@ class VirtualTransport(asyncio.Transport):
         if not self._lost and not self._writing_paused:
             self.get_protocol().resume_writing()
 
-    def _launch(self, chunk: _Chunk) -> None:
+    def _launch(self, chunk: Chunk) -> None:
+        if self._link is None:
+            self._fly(chunk)
+        else:
+            self._unsent_bytes += len(chunk or b"")
+            self._link.carry(self._leave_link, chunk)
+
+    def _leave_link(self, chunk: Chunk) -> None:
+        self._unsent_bytes -= len(chunk or b"")
+        self._fly(chunk)
+
+    def _discard_unsent(self) -> None:
+        if self._link is not None:
+            self._unsent_bytes -= self._link.discard(self._leave_link)
+
+    def _fly(self, chunk: Chunk) -> None:
         if self._flight and self._flight[-1][1] in (None, _RESET):
             return
         network = self.network
@@ -273,6 +291,8 @@ class VirtualTransport(asyncio.Transport):
         if self.is_half_open:
             self._arm()
             return
+        if chunk == _RESET:
+            peer._discard_unsent()
         if peer._lost:
             if chunk and network.answers(
                 peer.local
@@ -348,6 +368,10 @@ class VirtualNetwork:
         has_large_handshakes: whether no connection can be opened over a narrow link, as with TLS.
         distances: the least time that a piece takes, by pair (from, to) of hosts.
         bytes_a_second: what each link carries in one direction, for all its connections together.
+            Their pieces pass in the order in which they were sent.
+        shared_links: the link that new connections use, by pair (from, to) of hosts. Several pairs
+            may have the same link.
+        connections: how many connections each host has opened.
         latency_max: a piece takes up to this time, in addition to the distance.
         delay_chance: how likely a piece takes up to fifty times `latency_max`.
         reset_chance: how likely a connection breaks when a piece arrives.
@@ -375,6 +399,8 @@ class VirtualNetwork:
         self.handshake_round_trips = 0
         self.has_large_handshakes = False
         self.bytes_a_second = math.inf
+        self.shared_links: dict[tuple[str, str], SharedLink] = {}
+        self.connections: Counter[str] = Counter()
         self.latency_max = 0.001
         self.delay_chance = self.reset_chance = self.refuse_chance = 0.0
         self.cuts = "whole"
@@ -434,7 +460,7 @@ class VirtualNetwork:
         """Whether the host has power."""
         return host not in self.powered_off
 
-    def trace(self, end: VirtualTransport, chunk: _Chunk) -> None:
+    def trace(self, end: VirtualTransport, chunk: Chunk) -> None:
         """Record the arrival of a piece, which may break the connection."""
         if chunk and self.reset_chance and self._rng.random() < self.reset_chance:
             self.seen["drop"] += 1
@@ -572,6 +598,7 @@ class VirtualNetwork:
         far = VirtualTransport(self, server.process, host, process.host)
         near.peer, far.peer = far, near
         far.is_accepted = True
+        self.connections[process.host] += 1
         self.ends[near] = self.ends[far] = None
         if len(self.ends) % 32 == 0:
             self._sweep()

@@ -1,0 +1,174 @@
+"""The plans, the shared links and the oracle of the random loads."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from harness.server_simulator.loop import virtual_loop
+from harness.server_simulator.random_loads import simulate_random_loads
+from harness.server_simulator.random_loads.oracle import (
+    History,
+    LoadCall,
+    find_demands,
+    fits,
+    judge,
+    measure,
+)
+from harness.server_simulator.random_loads.plan import (
+    KIB,
+    MANY_READERS,
+    MANY_WRITERS,
+    MIB,
+    READS,
+    WRITES,
+    Plan,
+    draw_plan,
+)
+from harness.server_simulator.shared_link import SharedLink
+from rafthttp import Outcome, OverloadedError, TimedOutError
+
+pytestmark = pytest.mark.interpreted
+
+PLANS = [draw_plan(seed) for seed in range(300)]
+
+# The disks store four commands a second, so one of each caller takes 25 s, or else 1 s.
+TOO_MUCH = Plan(1, 100, ("command",), write_bytes=128 * KIB, disk=512 * KIB)
+FITTING = replace(TOO_MUCH, callers=4)
+
+REFUSAL = OverloadedError("too much")
+DEFINITE_TIMEOUT = TimedOutError("not sent", outcome=Outcome.DEFINITE)
+UNKNOWN_TIMEOUT = TimedOutError("no answer", outcome=Outcome.UNKNOWN)
+
+
+def make_history(rate=4, errors=(), error_seconds=0.25, **facts):
+    """Return 22 s of commands that are stored one after the other, and failures after 8 s."""
+    calls = [LoadCall(n, n / rate, (n + 1) / rate, is_stored=True) for n in range(int(22 * rate))]
+    applied = {call.number: 1 for call in calls}
+    for error in errors:
+        calls.append(LoadCall(len(calls), 8.0, 8.0 + error_seconds, error=error))
+    history = History(calls, uploaded_bytes=len(applied) * 128 * KIB, applied=applied)
+    return replace(history, **facts)
+
+
+def broken_rules(plan, history):
+    return [line.partition(":")[0] for line in judge(plan, history)]
+
+
+@pytest.mark.parametrize(
+    ("history", "rules"),
+    [
+        (make_history(errors=[REFUSAL] * 500), []),
+        (make_history(rate=3), []),
+        (make_history(rate=2.5), ["rate"]),
+        (make_history(connections=3 * (64 + 2)), []),
+        (make_history(connections=3 * (64 + 2) + 1), ["connections"]),
+        (make_history(uploaded_bytes=88 * 128 * KIB * 3 // 2), ["uploads"]),
+        (make_history(errors=[REFUSAL] * 500 + [UNKNOWN_TIMEOUT] * 4), []),
+        (make_history(errors=[REFUSAL] * 500 + [UNKNOWN_TIMEOUT] * 5), ["unknown"]),
+        (make_history(errors=[REFUSAL] * 81 + [DEFINITE_TIMEOUT] * 19), []),
+        (make_history(errors=[REFUSAL] * 79 + [DEFINITE_TIMEOUT] * 21), ["answers"]),
+        (make_history(errors=[REFUSAL] * 100, error_seconds=9), ["answers"]),
+        (make_history(errors=[REFUSAL], error_seconds=12), ["normal"]),
+        (make_history(has_lost_lock=True), ["lock"]),
+        (make_history(elections=1), ["term"]),
+        (make_history(later_calls=[LoadCall(999, 32, 32.1, error=REFUSAL)]), ["normal"]),
+        (make_history(later_calls=[LoadCall(999, 32, 32.5, True, kind="set")]), []),
+        (make_history(later_calls=[LoadCall(999, 32, 34.0, True, kind="set")]), ["normal"]),
+        (make_history(applied={}), ["acknowledged"]),
+        (make_history(errors=[REFUSAL], applied=dict.fromkeys(range(89), 1)), ["refused"]),
+    ],
+)
+def test_the_oracle_names_exactly_the_broken_rule(history, rules):
+    assert broken_rules(TOO_MUCH, history) == rules
+
+
+def test_no_call_of_a_load_that_fits_may_fail():
+    assert broken_rules(FITTING, make_history()) == []
+    assert broken_rules(FITTING, make_history(errors=[REFUSAL])) == ["burst"]
+
+
+def test_served_writes_do_not_hide_that_no_read_is_served():
+    plan = replace(TOO_MUCH, kinds=("command", "get"), client_link=MIB)
+    (line,) = judge(plan, make_history())
+    assert line.startswith("rate: 0.0 reads")
+
+
+def test_answers_that_come_in_lumps_count_with_their_true_rate():
+    calls = [LoadCall(0, began, began + 8, True) for began in (0, 8, 16) for _ in range(32)]
+    assert measure(TOO_MUCH, History(calls)).rates == {"writes": 32 / 8}
+
+
+@pytest.mark.parametrize(
+    ("plan", "rate"),
+    [
+        (MANY_READERS, 1024 / 128),
+        (MANY_WRITERS, 512 / 128),
+        (replace(MANY_READERS, clients=3), 1024 / 128),
+        (replace(MANY_READERS, clients=3, client_hosts=3), 3 * 1024 / 128),
+        (replace(MANY_WRITERS, member_link=256 * KIB), 256 / 128),
+        (replace(MANY_WRITERS, client_link=128 * KIB), 128 / 128),
+        # A lone caller's write passes the link, and only then the disk.
+        (replace(MANY_WRITERS, clients=1, client_link=512 * KIB), 1 / (0.25 + 0.25)),
+    ],
+)
+def test_the_best_rate_is_that_of_the_slowest_part(plan, rate):
+    (demand,) = find_demands(plan).values()
+    assert demand.best_rate == pytest.approx(rate, rel=0.02)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "plan",
+    [
+        replace(MANY_READERS, callers=4, read_bytes=256 * KIB),
+        replace(MANY_WRITERS, clients=4),
+        Plan(1, 3, WRITES, write_bytes=64 * KIB, member_link=256 * KIB),
+    ],
+)
+def test_a_light_load_reaches_the_best_rate(plan):
+    figures = simulate_random_loads(1, plan)
+    assert figures.rates == pytest.approx(figures.best_rates, rel=0.1)
+
+
+def test_a_seed_always_draws_the_same_plan():
+    assert draw_plan(7) == PLANS[7] != PLANS[8]
+
+
+def test_the_plans_range_from_light_loads_to_ten_times_too_much():
+    backlogs = [demand.backlog_seconds for plan in PLANS for demand in find_demands(plan).values()]
+    assert 100 <= sum(map(fits, PLANS)) <= 200
+    assert min(backlogs) < 1
+    assert max(backlogs) >= 100
+
+
+def test_the_plans_have_each_kind_alone_and_mixes():
+    assert {plan.kinds for plan in PLANS} >= {(kind,) for kind in READS + WRITES}
+    assert sum(len(find_demands(plan)) == 2 for plan in PLANS) >= 50
+
+
+def test_no_drawn_plan_is_too_fast_to_simulate_or_too_slow_for_a_lone_call():
+    for plan in PLANS:
+        for demand in find_demands(plan).values():
+            assert demand.best_rate < 200, plan
+            assert demand.lone_seconds < 2, plan
+
+
+def test_connections_share_a_link_and_a_small_request_passes_a_large_one():
+    loop = virtual_loop()
+    link = SharedLink(loop, MIB)
+    began = loop.now
+    seconds = {}
+
+    async def send():
+        for name, size_bytes in [("first", MIB), ("second", MIB), ("small", 100)]:
+            link.carry(
+                lambda _, name=name: seconds.update({name: loop.now - began}), bytes(size_bytes)
+            )
+        await asyncio.sleep(3)
+
+    try:
+        loop.run(send())
+    finally:
+        loop.close()
+    assert seconds == pytest.approx({"first": 2, "second": 2, "small": 0}, abs=0.02)

@@ -21,7 +21,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 member = celery_results.member
 
 ONLY_WITH_REDIS = {"on_connection_error", "on_result_fulfilled"}
-ROUND_TRIPS_MAX = {"store_unfit_value": 4, "mark_as_retry": 3, "on_chord_part_return": 12}
+ROUND_TRIPS_MAX = {
+    "store_unfit_value": 4,
+    "fail_after_success": 2,
+    "mark_as_retry": 3,
+    "on_chord_part_return": 12,
+}
 """The manual lists these calls, which can need more round trips than with Redis."""
 
 
@@ -88,10 +93,14 @@ def store_unfit_value(backend):
     backend.store_result("unfit", object(), "SUCCESS")
 
 
+def fail_after_success(backend):
+    backend.mark_as_failure("done", KeyError("too late"))
+
+
 def store_states(app, backend, call):
     call(backend.mark_as_started, "started", pid=1)
     call(backend.mark_as_done, "done", {"a": (1, 2)})
-    call(backend.mark_as_failure, "done", KeyError("too late"))
+    call(fail_after_success, backend)
     call(backend.mark_as_failure, "failed", KeyError("a"), "the traceback")
     call(backend.mark_as_retry, "retried", KeyError("a"))
     call(backend.mark_as_revoked, "revoked", "a reason")

@@ -15,12 +15,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from celery import exceptions, signature, states, uuid
 from celery.result import GroupResult
 from kombu.exceptions import ContentDisallowed, DecodeError, EncodeError, OperationalError
+from kombu.utils.encoding import bytes_to_str
 from kombu.utils.functional import retry_over_time
 
 from rafthttp.contrib.celery.chords import Chords, read_all
 from rafthttp.contrib.celery.main_process import read_in_time, store_in_background
+from rafthttp.contrib.celery.overrides import is_original
 from rafthttp.contrib.celery.settings import read_backend_settings
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
+from rafthttp.contrib.celery.task_records import TaskRecords
 from rafthttp.contrib.celery.value_list import ValueList
 from rafthttp.contrib.celery.watch import ResultWatch
 from rafthttp.contrib.celery.workflows import (
@@ -59,6 +62,8 @@ They are not renewed, so a short `result_expires` would end a long chord.
 """
 _BODY_SIZE_BYTES_MAX: Final = 64 << 10
 """A larger callback is not kept beside its chord, where it would take the room of results."""
+_STORAGE_METHODS: Final = ("get", "set", "decode_result", "_get_task_meta_for", "_set_with_state")
+"""Celery's `_store_result` reads and writes through these, which ours bypasses."""
 
 _SPARES_SUCCESSES: Final = ContextVar("rafthttp_spares_successes", default=False)
 
@@ -126,6 +131,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self._results = self._cluster.namespace(
             self._namespace, OUTLAST_OUTAGE, size_max=options.size_max
         )
+        self._task_records = TaskRecords(self._results, self._holds_success)
         self._counters = self._cluster.namespace(
             self._namespace, OUTLAST_RESTART, size_max=options.size_max
         )
@@ -209,7 +215,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         try:
             if _SPARES_SUCCESSES.get():
                 with suppress(VersionError):  # the results may be in an older cluster
-                    self._set_unless_succeeded(key, encoded, ttl)
+                    self._task_records.store_after_read(key, encoded, ttl)
                     return
             self._results.internals.announce(key, encoded, ttl)
         except EntryTooLargeError as error:
@@ -223,15 +229,10 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     return self._failure_expires
         return self.expires
 
-    def _set_unless_succeeded(self, key: str, value: bytes, ttl: Duration | None) -> None:
-        """Store a task's record by compare-and-swap, unless the stored one is a success."""
-        while True:
-            old_value = self.get(key)
-            if old_value and self.decode(old_value).get("status") == states.SUCCESS:
-                return
-            with suppress(KeyError):  # another worker has written meanwhile
-                self._results.internals.exchange(key, old_value, value, ttl)
-                return
+    def _holds_success(self, key: str, stored: Any) -> bool:
+        """Return whether a key's stored value is the record of a task that has succeeded."""
+        record = stored if is_original(self.get) else self.get(key)  # a subclass may convert it
+        return bool(record) and self.decode(_to_bytes(record)).get("status") == states.SUCCESS
 
     def delete(self, key: str | bytes) -> None:
         """Remove a value."""
@@ -278,6 +279,36 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     _log.warning(text, state, task_id, refusal.__cause__ or refusal)
                     return stored
             raise refusal
+
+    def _store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: str | None = None,
+        request: Any = None,
+        **kwargs: Any,
+    ) -> Any:
+        """Store a task's record unless it has succeeded, usually without Celery's read.
+
+        Celery's own method serves a subclass that stores values in its own way, and an older
+        cluster. It also gets a record that cannot be stored, which is no error after a success.
+        """
+        celery_store_result = super()._store_result
+        methods = [celery_store_result, *(getattr(self, name) for name in _STORAGE_METHODS)]
+        if all(map(is_original, methods)):
+            meta = self._get_result_meta(
+                result=result, state=state, traceback=traceback, request=request
+            )
+            meta["task_id"] = bytes_to_str(task_id)
+            key = _to_text(self.get_key_for_task(task_id))
+            is_retry = bool(getattr(request, "retries", 0))
+            with suppress(VersionError, EncodeError, EntryTooLargeError):
+                record = self.encode(meta)
+                ttl = self._choose_lifetime(key, record) or None
+                self._task_records.store(key, _to_bytes(record), ttl, state, is_retry=is_retry)
+                return result
+        return celery_store_result(task_id, result, state, traceback, request=request, **kwargs)
 
     def mark_as_failure(
         self,

@@ -22,6 +22,7 @@ from celery.exceptions import SoftTimeLimitExceeded
 
 from rafthttp.contrib.celery.batches import Batches, fits_batch
 from rafthttp.contrib.celery.main_process import find_main_process
+from rafthttp.contrib.celery.overrides import is_original
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.queues.calls import QueueCall
 
@@ -128,7 +129,7 @@ def _publishes_plainly(app: Any, options: Mapping[str, Any]) -> bool:
         return False  # it may repeat a task that was stored, but must not repeat a whole batch
     methods = (app.send_task, app.amqp.send_task_message, app.backend.on_task_call)
     has_only_tables = all(type(route) is MapRoute for route in app.amqp.routes)
-    return has_only_tables and all(map(_is_original, methods))
+    return has_only_tables and all(map(is_original, methods))
 
 
 def _count_plain_tasks(app: Any, signature: Any) -> int | None:
@@ -155,11 +156,5 @@ def _is_plain_task(app: Any, fields: Any) -> bool:
     if signature.app != app or not _OWN_WAY_OPTIONS.isdisjoint(fields.get("options") or ()):
         return False
     with suppress(KeyError):  # Celery sends an unknown task by its name
-        return _is_original(signature.type.apply_async)
+        return is_original(signature.type.apply_async)
     return True
-
-
-def _is_original(method: object) -> bool:
-    """Return whether a method is Celery's or ours, and is neither overridden nor wrapped."""
-    module = getattr(method, "__module__", None) or ""
-    return module.startswith(("celery.", "rafthttp.")) and not hasattr(method, "__wrapped__")

@@ -409,7 +409,10 @@ class ConsumingChannel(PublishingChannel):
             disposition = "return"
             error = ""
         self._declare_slots(is_urgent=False)
-        settle = partial(consumer.settle, delivery.number, disposition, pause, error)
+        if disposition == "done" and message.is_acked_late:
+            settle = partial(consumer.ack_late, delivery.number)
+        else:
+            settle = partial(consumer.settle, delivery.number, disposition, pause, error)
         if disposition in ("lost", "return"):  # these depend on no result
             settle()
         else:

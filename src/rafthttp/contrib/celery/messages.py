@@ -24,6 +24,7 @@ class KombuMessage(virtual.Message):
     Attributes:
         delivery: the cluster's record of this delivery. A broadcast has None.
         has_begun: whether a worker has begun its task.
+        is_acked_late: whether that task has begun, and is acknowledged only after its run.
         is_failure_stored: whether its result has failed, so that no worker must store that later.
 
     Raises:
@@ -32,6 +33,7 @@ class KombuMessage(virtual.Message):
 
     channel: Any
     has_begun = False
+    is_acked_late = False
     is_failure_stored = False
 
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:

@@ -87,6 +87,7 @@ class RequestMixin(_Request):  # type: ignore[misc]
             raise TaskRevokedError(self.id)
         if isinstance(self.message, KombuMessage):
             self.message.has_begun = True
+            self.message.is_acked_late = bool(self.task.acks_late)
         super().on_accepted(pid, time_accepted)
 
     def _drop_if_lost(self) -> bool:

@@ -28,7 +28,7 @@ from msgspec.structs import astuple, replace
 from rafthttp.features.feature import shortened
 from rafthttp.features.locks.claims import check_ttl, read_clock
 from rafthttp.features.locks.leases import RELIED_ON, RENEWALS
-from rafthttp.features.queues import calls, records
+from rafthttp.features.queues import calls, late_acks, records
 from rafthttp.features.queues.operations import (
     Event,
     Join,
@@ -90,6 +90,9 @@ class ConsumerLease:
         held: This maps the number of each unsettled delivery to the number of its message.
         unsent: These settlements wait for the next update.
         timeouts: This maps the number of each timed-out delivery to its final settlement.
+        redelivered: These deliveries have lost a consumer before, and their end is not committed.
+            The cluster prefetches no such message, so it must learn at once of each free slot.
+        is_gathering: An update will soon take `unsent`, even if nothing wakes its sender.
     """
 
     name: str
@@ -103,6 +106,8 @@ class ConsumerLease:
     held: dict[int, int] = field(default_factory=dict)
     unsent: deque[Settlement] = field(default_factory=deque)
     timeouts: dict[int, Settlement] = field(default_factory=dict)
+    redelivered: set[int] = field(default_factory=set)
+    is_gathering: bool = False
 
     def note_receiving(self, arrived_bytes: int) -> None:
         """End a stall if more of the next deliveries has arrived than in any attempt before."""
@@ -203,6 +208,8 @@ class QueueConsumer:
         """A committed update, a delivery, and the end of a lease wake these waiters."""
         self._committed_changes = -1
         """The log has every change that was made until `_changed.changes` had this value."""
+        self._has_uncounted_acks = False
+        """Since the last `drain`, an ack has waited, which `_changed.changes` does not count."""
 
     def set_prefetch(
         self, queues: Iterable[str] | Mapping[str, int], limit: int, concurrency: int | None = None
@@ -241,7 +248,7 @@ class QueueConsumer:
         concurrency = min(concurrency, limit)
         if concurrency != self._concurrency:
             self._concurrency = concurrency
-            if is_urgent:
+            if is_urgent or self._has_too_many_unsent():
                 self._changed.wake()
 
     def begin_stop(self) -> None:
@@ -260,6 +267,10 @@ class QueueConsumer:
     def ack(self, number: int) -> None:
         """Acknowledge a delivery, which removes its message from the queue."""
         self.settle(number, "done")
+
+    def ack_late(self, number: int) -> None:
+        """Acknowledge a delivery whose task has ended. The ack may wait for a few others."""
+        self._add_settlement(number, "done", may_wait=True)
 
     def requeue(self, number: int) -> None:
         """Put the message of a delivery back in its queue, without counting an attempt."""
@@ -330,7 +341,14 @@ class QueueConsumer:
         return is_dead
 
     def _add_settlement(
-        self, number: int, event: Event, pause: Duration = 0, error: str = "", label: bytes = b""
+        self,
+        number: int,
+        event: Event,
+        pause: Duration = 0,
+        error: str = "",
+        label: bytes = b"",
+        *,
+        may_wait: bool = False,
     ) -> None:
         """Stop holding a delivery, and add its settlement to the next update.
 
@@ -340,10 +358,25 @@ class QueueConsumer:
         pause_ns = calls.to_nanoseconds(pause, "pause")
         lease = self._lease
         message = lease.held.pop(number, None)
-        if message is not None:
-            settlement = Settlement(number, message, event, pause_ns, error, label)
-            lease.unsent.append(lease.timeouts.pop(number, settlement))
+        if message is None:
+            return
+        settlement = Settlement(number, message, event, pause_ns, error, label)
+        lease.unsent.append(lease.timeouts.pop(number, settlement))
+        # The sender clears `is_gathering` before it looks at `unsent`, so it cannot miss this one.
+        if may_wait and lease.is_gathering and not self._has_too_many_unsent():
+            self._has_uncounted_acks = True
+        else:
             self._changed.wake()
+
+    def _count_acks_that_may_wait(self) -> int:
+        if self._is_stopping or self._lease.redelivered:
+            return 0
+        return late_acks.count_acks_that_may_wait(self._prefetch, self._concurrency)
+
+    def _has_too_many_unsent(self) -> bool:
+        """Return whether the consumer is gathering more acks than may wait."""
+        lease = self._lease
+        return lease.is_gathering and len(lease.unsent) > self._count_acks_that_may_wait()
 
     def leave(self) -> None:
         """Make `run` send the remaining settlements and return.
@@ -357,6 +390,9 @@ class QueueConsumer:
 
     async def drain(self) -> None:
         """Wait until earlier changes are committed, and deliveries assigned by then have come."""
+        if self._has_uncounted_acks:
+            self._has_uncounted_acks = False
+            self._changed.wake()
         changes = self._changed.changes
         await self._progress.until(lambda: self._committed_changes >= changes)
         lease = self._lease
@@ -468,6 +504,8 @@ class QueueConsumer:
                 takes_reports=self._takes_reports,
                 is_stopping=self._is_stopping,
             )
+            if settlements and not has_backlog:
+                lease.is_gathering = self._count_acks_that_may_wait() > 0
             sent_at = read_clock()
             last_assigned = await retrier.ask(calls.QueueCall[int | None](update, int))
             if is_last_update:
@@ -483,15 +521,22 @@ class QueueConsumer:
             previous_sent_at = sent_at
             lease.valid_until = sent_at + RELIED_ON * self._ttl
             lease.last_assigned = last_assigned
-            if has_backlog:
-                wait_seconds = 0.0
-            else:
+            lease.redelivered.difference_update(settlement.delivery for settlement in settlements)
+            if not has_backlog:
                 self._committed_changes = changes
-                wait_seconds = sent_at + renewal_seconds - read_clock()
             self._progress.wake()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_seconds):
-                    await self._changed.wait(changes)
+            if lease.is_gathering:
+                gather_seconds = min(late_acks.GATHER_SECONDS, renewal_seconds)
+                await self._wait_for_change(changes, sent_at + gather_seconds)
+                lease.is_gathering = False
+            if not (has_backlog or lease.unsent):
+                await self._wait_for_change(changes, sent_at + renewal_seconds)
+
+    async def _wait_for_change(self, seen_changes: int, deadline: float) -> None:
+        """Wait until there are more changes than those, or until a time of `read_clock`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(deadline - read_clock()):
+                await self._changed.wait(seen_changes)
 
     def _abandon_lease(self, lease: ConsumerLease) -> None:
         """End a lease that can be renewed, but whose deliveries do not reach this process.
@@ -535,6 +580,10 @@ class QueueConsumer:
             text = "message %d of %r has lost %d consumers. Five or six make it a dead letter"
             _log_limit.warn(_log, text, delivery.message, delivery.queue, delivery.losses)
         delivery.lease.held[delivery.number] = delivery.message
+        if delivery.losses:
+            delivery.lease.redelivered.add(delivery.number)
+            if self._has_too_many_unsent():
+                self._changed.wake()
         self._on_delivery(delivery)
 
 

@@ -60,7 +60,7 @@ def sell_a_seat_once(reader):
 
 def run_a_task_whose_process_is_killed(reader):
     """The reader's own project is that of the guide for Celery."""
-    reader.enter(inline(README, "pip install '.[server]'"))
+    reader.enter(inline(README, "pip install '.[server,speed]'"))
     reader.run(block(README, "$ rafthttp member"))
     assert "<html" in reader.enter("curl --fail http://127.0.0.1:8100")
     reader.enter("pip install django celery")

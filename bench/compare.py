@@ -45,6 +45,7 @@ FIGURES = (
     "hot_pages",
     "cold_calls",
     "queues",
+    "celery_cost",
     "groups",
     "member_kill",
     "lease_faults",

@@ -5,9 +5,10 @@
 
 One process drives all connections over TCP, each with one call at a time, and checks every answer.
 The members are `rafthttp member --listen` as plain Python, with an application only for `command`.
-The one Redis has `appendfsync always`. A `task` is modelled: enqueue, receive, store a result,
-acknowledge. `bench.figures.previous_release --only celery` has real workers. `put` always has three
-`rafthttp serve` and three members of etcd, which is called through its JSON gateway.
+The one Redis has `appendfsync always`. A `task` has the calls that Celery makes for a lone task:
+enqueue, receive, store a result, acknowledge. Every release gets today's calls, so only
+`bench.figures.celery_cost` shows what real workers save. `put` always has three `rafthttp serve`
+and three members of etcd, which is called through its JSON gateway.
 
 The servers take turns, in reverse order in every other round. A ratio is the median of the rounds'
 ratios. "For each core" compares the operations for each second of the busiest member's processor

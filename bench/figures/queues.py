@@ -128,9 +128,9 @@ class Broker:
         raise TimeoutError("some tasks did not begin")
 
     @contextmanager
-    def worker(self) -> Generator[Program]:
+    def worker(self, processes: int = 2) -> Generator[Program]:
         """Run a worker."""
-        command = [sys.executable, "-m", "celery", "-q", "-A", _APP, "worker", "-c", "2"]
+        command = [sys.executable, "-m", "celery", "-q", "-A", _APP, "worker", "-c", str(processes)]
         command += ["-l", "error", "--without-mingle", "--without-gossip", "--without-heartbeat"]
         nowhere = subprocess.DEVNULL
         with Program(command, env=self._variables, stdout=nowhere, stderr=nowhere) as process:
@@ -151,9 +151,9 @@ class Broker:
             delays = [at - single[text] for text, at in self.begun(single).items()]
         enqueue_seconds = [later - earlier for earlier, later in pairwise(sent.values())]
         return Round(
-            enqueued_a_second=_rate(sent),
+            enqueued_a_second=count_rate(sent),
             enqueue_ms=statistics.median(enqueue_seconds) * 1000,
-            drained_a_second=_rate(begun),
+            drained_a_second=count_rate(begun),
             begin_ms=statistics.median(delays) * 1000,
             processor_us=1e6 * max(used_seconds) / tasks if used_seconds else None,
         )
@@ -169,7 +169,8 @@ class Broker:
                 return (max(self.begun(sent, killed).values()) - killed) * 1000
 
 
-def _rate(times: dict[str, float]) -> float:
+def count_rate(times: dict[str, float]) -> float:
+    """Return how many of these times fall into a second."""
     return (len(times) - 1) / (max(times.values()) - min(times.values()))
 
 

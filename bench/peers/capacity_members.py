@@ -119,7 +119,10 @@ class _Enqueue(_SessionCaller):
 
 
 class _Task(_SessionCaller):
-    """A producer and a worker. It has its own queue, so it never waits for another caller."""
+    """The calls of Celery's producer and worker for a task that arrives alone.
+
+    It has its own queue, so it never waits for another caller.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -142,7 +145,8 @@ class _Task(_SessionCaller):
         expect(messages, [(message_number, MESSAGE)])
         self._last_delivery = deliveries[0].number
         result_key = f"celery-task-meta-{os.urandom(18).hex()}"
-        expect((yield from self._use(_RESULTS.announce(result_key, RESULT, TTL_SECONDS))), True)
+        store = _RESULTS.exchange(result_key, None, RESULT, TTL_SECONDS)
+        expect((yield from self._use(store)), True)
         done = operations.Settlement(self._last_delivery, message_number, "done")
         expect((yield from self._update([done])), self._last_delivery)
 

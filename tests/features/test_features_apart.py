@@ -31,7 +31,7 @@ WORDS = NAMES | {name.removesuffix("s") for name in NAMES} | {"claims", "namespa
 OTHERS = re.compile(
     r"asyncio\.Lock|thread(ing\.|_)R?lock|functools import .*|@(lru_)?cache\b|cache: \"no-store\""
     r"|Cache-Control|no-cache|allocate_lock|async methods of a cache"
-    r"|admission\.queue_for",
+    r"|admission\.queue_for|AdmissionQueue|functools\.cache",
     re.IGNORECASE,
 )
 TYPED_PROPERTIES = {

@@ -7,8 +7,8 @@ the host's member fails, the client asks it last, until a probe in the backgroun
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
-from functools import cache
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ForwardError, Outcome, RaftError, VersionError
@@ -41,7 +41,7 @@ class NoOwnMemberError(NoMemberError):
 
     def __init__(self, describe: Callable[[], str]) -> None:
         super().__init__("no member runs here", outcome=Outcome.DEFINITE)
-        self.describe: Callable[[], str] = cache(describe)
+        self.describe: Callable[[], str] = functools.cache(describe)
 
     def __str__(self) -> str:
         return self.describe()

@@ -21,6 +21,7 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from rafthttp.client.attempts import (
@@ -67,6 +68,8 @@ _IDLE_SECONDS: Final = 60.0
 _QUIET_SECONDS: Final = 1.0
 """After so long without a call, a worker asks its member whether another has found an outage."""
 
+_CAUSE_OF_HOST: Final = "another worker of this host has logged the reason for an outage"
+
 
 class _WaitingCall(NamedTuple):
     """A call that began at a monotonic time."""
@@ -90,7 +93,8 @@ class Outage:
         self._restart_until = -math.inf
         """Until this monotonic time, the restart of a member may be why there is no leader."""
         self._is_of_host = False
-        self._cause = ""
+        self._describe_cause: Callable[[], str] = str
+        """Its advice is costly, so the text is made only for an error or a line of the log."""
         self._log_limit = LogLimit(math.inf)
         # Only the thread of a sender uses its entries.
         self._waiting: dict[Sender, dict[asyncio.Timeout, _WaitingCall]] = {}
@@ -119,7 +123,7 @@ class Outage:
     def _ask_host(self) -> None:
         self._is_of_host = host_outage(self.node) > 0
         if self._is_of_host:
-            self._cause = "another worker of this host has logged the reason for an outage"
+            self._describe_cause = lambda: _CAUSE_OF_HOST
             self._until = time.monotonic() + _PAUSE_SECONDS
             self.has_answered = True
 
@@ -161,7 +165,7 @@ class Outage:
 
     def _error(self, outcome: Outcome) -> TimedOutError:
         effect = describe_outcome(outcome)
-        text = f"{self._cause}; the call does not wait, and {effect}"
+        text = f"{self._describe_cause()}; the call does not wait, and {effect}"
         return TimedOutError(text, outcome=outcome)
 
     def _suspect(self, sender: Sender, since: float) -> None:
@@ -204,14 +208,15 @@ class Outage:
         errors: dict[ServerAddress, RaftError],
         now: float,
     ) -> None:
-        self._cause = _describe_cause(errors)
+        self._describe_cause = cache(partial(_describe_cause, errors))
         if now >= self._until:
             self._refuses_stale = False
             self._log_limit.forget()
         # Waiting mends other causes, so only this one is worth a second line.
         is_key_refused = any(isinstance(error, WrongKeyError) for error in errors.values())
         if self._log_limit.allow(cause="wrong key" if is_key_refused else ""):
-            _log.warning("calls of the cache fail at once until a leader answers: %s", self._cause)
+            cause = self._describe_cause()
+            _log.warning("calls of the cache fail at once until a leader answers: %s", cause)
         self._until = now + _HOLDS_SECONDS
         # Another adapter may give a starting member more time.
         if self.has_answered and now >= self._restart_until:

@@ -12,7 +12,7 @@ from rafthttp.member.forwarding.proposer import Proposer
 pytestmark = pytest.mark.slow
 
 
-async def test_only_a_large_command_may_take_longer_than_its_attempt(monkeypatch):
+async def test_the_leader_gives_a_command_the_time_of_its_whole_call(monkeypatch):
     timeouts = {}
     apply = Proposer.apply
     send = CommandBatch.send
@@ -21,9 +21,9 @@ async def test_only_a_large_command_may_take_longer_than_its_attempt(monkeypatch
         timeouts[len(data) > LARGE_COMMAND_BYTES] = timeout
         return apply(proposer, raft, data, timeout)
 
-    def record_small(batch, command, timeout):
-        timeouts[len(command.data) > LARGE_COMMAND_BYTES] = timeout
-        return send(batch, command, timeout)
+    def record_small(batch, command, timeout, call_seconds):
+        timeouts[len(command.data) > LARGE_COMMAND_BYTES] = call_seconds
+        return send(batch, command, timeout, call_seconds)
 
     async with Node() as node, AsyncClient(node, timeout=3000) as client:
         await client.cache.set("key", b"")
@@ -32,8 +32,8 @@ async def test_only_a_large_command_may_take_longer_than_its_attempt(monkeypatch
         monkeypatch.setattr(CommandBatch, "send", record_small)
         await client.cache.set("key", bytes(100))
         await client.cache.set("key", bytes(LARGE_COMMAND_BYTES))
-    assert timeouts[False] <= 80
-    assert 2000 < timeouts[True] <= 2400
+    assert 2900 < timeouts[False] < 3000
+    assert 2900 < timeouts[True] < 3000
 
 
 async def test_a_member_with_a_quorum_earns_the_time_of_another_attempt():

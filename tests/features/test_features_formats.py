@@ -23,6 +23,7 @@ from rafthttp.features.locks.holders import FindHolder, ListLocks, RevokeClaim, 
 from rafthttp.features.queues import operations as queues
 from rafthttp.host.copy import worker_parts
 from rafthttp.host.protocol import questions
+from rafthttp.member.operations.client_format import Resume
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.fsm import TypedFSM
@@ -88,11 +89,15 @@ def test_a_snapshot_of_version_6_is_restored():
 @pytest.mark.parametrize(
     ("request_", "plain"),
     [
-        (UseCache(b"op", None, True, 7, 8.0), ["usecache", b"op", None, True, 7, 8.0]),
+        (
+            UseCache(b"op", None, True, 7, 8.0, seconds_left=9.0, answer_bytes_max=5),
+            ["usecache", b"op", None, True, 7, 8.0, "", 9.0, 5],
+        ),
         (
             UseCache(b"op", SessionRequest(b"s", 2, 1), False),
-            ["usecache", b"op", [b"s", 2, 1], False, None, None],
+            ["usecache", b"op", [b"s", 2, 1], False, None, None, "", None, None],
         ),
+        (Resume(b"ticket", 9.0), ["resume", b"ticket", 9.0]),
         (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
         (Peek("n", ["k"]), ["peek", "n", ["k"]]),
         (Census("n"), ["census", "n"]),
@@ -105,17 +110,23 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
-        (UseLocks(b"op", None, False), ["uselocks", b"op", None, False, None, None]),
+        (
+            UseLocks(b"op", None, False),
+            ["uselocks", b"op", None, False, None, None, "", None, None],
+        ),
         (FindHolder("a"), ["findholder", "a"]),
         (ListLocks("p", None, 5), ["listlocks", "p", None, 5]),
         (RevokeClaim("a", 7, False), ["revokeclaim", "a", 7, False]),
-        (jobs.UseJobs(b"op", None, False), ["usejobs", b"op", None, False, None, None]),
+        (
+            jobs.UseJobs(b"op", None, False),
+            ["usejobs", b"op", None, False, None, None, "", None, None],
+        ),
         (jobs.RequestRun("a"), ["requestrun", "a"]),
         (jobs.ReadProgress("a"), ["readprogress", "a"]),
         (queues.Cancel("q", "k"), ["cancel", "q", "k"]),
         (
             queues.UseQueues(b"op", None, False, trace="t"),
-            ["usequeues", b"op", None, False, None, None, "t"],
+            ["usequeues", b"op", None, False, None, None, "t", None, None],
         ),
         (
             queues.PutTraced("q", b"b", -1, 2, None, "k", 3, True, "t"),

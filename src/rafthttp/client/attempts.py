@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias
 import msgspec
 
 from rafthttp.client.connection import Frame
+from rafthttp.client.full_link import LateRequestError
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.order import LOCAL, NoMemberError, NoOwnMemberError
 from rafthttp.features.requests import Use
@@ -17,7 +18,12 @@ from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLim
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
 from rafthttp.member.forwarding.format import ForwardFormatError, decode_answers
-from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Invoke
+from rafthttp.member.operations.client_format import (
+    ANSWER_TOO_LARGE,
+    SECONDS_MAX,
+    ClientRequest,
+    Invoke,
+)
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     ForwardError,
@@ -42,7 +48,15 @@ PACE: Final = Pace(pause_first=0.13, pause_max=0.13, attempt_min=0.05)
 MEMBER_SHARE: Final = 0.8
 """The member gives up after this part of an attempt, so that its reason reaches the client."""
 
+_RESERVE_SECONDS_MAX: Final = 0.4
+
+DIRECT_BYTES_MAX: Final = 512 << 10
+"""Callers send at most so many bytes at a time themselves (`direct.py`), and expect at most so many
+in answers. A link of 10 Mbit/s takes under half a second."""
+
 _TOO_LATE: Final = "no member carried the request out in time"
+
+_MAY_BE_PROLONGED: Final = (Use, Invoke)
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_bytes: Final = msgspec.msgpack.Decoder(
@@ -63,6 +77,10 @@ among its causes if the time is over. The task's `AttemptLimit` may prolong that
 
 class UnknownRequestError(ForwardError):
     """A member cannot read a request, perhaps because it runs an earlier release."""
+
+
+class AnswerTooLargeError(ForwardError):
+    """A member has kept an answer back that exceeds the client's `answer_bytes_max`."""
 
 
 class ProxyLimitError(ForwardError):
@@ -112,10 +130,22 @@ def is_large_command(call: Sendable) -> bool:
 
 def body_of(request: ClientRequest, seconds: float, limit: AttemptLimit | None = None) -> bytes:
     """Encode a request for an attempt that may take so long, unless `limit` prolongs it."""
-    if limit is not None and limit.check_member is not None and isinstance(request, Use | Invoke):
-        call_seconds = min(max(limit.call_seconds, seconds), SECONDS_MAX)
-        request = msgspec.structs.replace(request, call_seconds=MEMBER_SHARE * call_seconds)
+    if limit is not None and isinstance(request, _MAY_BE_PROLONGED):
+        if limit.check_member is not None:
+            call_seconds = min(max(limit.call_seconds, seconds), SECONDS_MAX)
+            request = msgspec.structs.replace(request, call_seconds=MEMBER_SHARE * call_seconds)
+        if limit.outlasts_backlog:
+            seconds_left = seconds_for_held_command(max(limit.call_seconds, seconds), seconds)
+            request = msgspec.structs.replace(request, seconds_left=seconds_left)
+        if limit.answer_bytes_max is not None:
+            request = msgspec.structs.replace(request, answer_bytes_max=limit.answer_bytes_max)
     return _encode((MEMBER_SHARE * seconds, request))
+
+
+def seconds_for_held_command(call_seconds: float, attempt_seconds: float) -> float:
+    """Return how long a member may hold a command, so that its reason still reaches the client."""
+    reserve = min((1 - MEMBER_SHARE) * min(call_seconds, attempt_seconds), _RESERVE_SECONDS_MAX)
+    return min(call_seconds - reserve, SECONDS_MAX)
 
 
 def refusal_of(address: ServerAddress, code: int, body: bytes) -> ForwardError:
@@ -135,6 +165,8 @@ def answer_in(address: ServerAddress, code: int, body: bytes) -> Any:
         refusal = refusal_of(address, code, body)
         if code == 413:
             raise EntryTooLargeError(f"{refusal}; see Config.entry_size_bytes_max")
+        if code == ANSWER_TOO_LARGE:
+            raise AnswerTooLargeError(str(refusal), outcome=Outcome.DEFINITE)
         if code == 400:
             raise UnknownRequestError(str(refusal), outcome=Outcome.DEFINITE)
         raise refusal if code in REFUSALS else ForwardError(str(refusal), outcome=Outcome.UNKNOWN)
@@ -164,6 +196,8 @@ class Rounds(Attempts):
         finds_no_member: whether none has listened for a while, and this host is starting none.
         wrong_keys: how many addresses have refused the key in this round.
         was_unanswered: whether a member has got the request, and has not answered in time.
+        slow_links: the members at which the request or its answer has flowed too slowly.
+        was_moving: whether the member was serving such calls when this one was cancelled.
     """
 
     def __init__(
@@ -183,6 +217,8 @@ class Rounds(Attempts):
         self.reasons: dict[ServerAddress, str | Callable[[], str]] = {}
         self.has_found_member = False
         self.was_unanswered = False
+        self.slow_links: set[ServerAddress] = set()
+        self.was_moving = False
         self.finds_no_member = False
         self.found_at = now
         self.wrong_keys = 0
@@ -193,7 +229,7 @@ class Rounds(Attempts):
 
     def note_failure(self, address: ServerAddress, error: RaftError, now: float) -> None:
         """Remember why a member has failed. Raise its error if no other member can do better."""
-        if not self.may_repeat(error):
+        if not self.may_repeat(error) or isinstance(error, LateRequestError):
             raise self.final(error)
         if isinstance(error, VersionError):
             self._refusal = error

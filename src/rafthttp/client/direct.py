@@ -3,7 +3,7 @@
 That saves two switches of threads. It needs an idle stream to the member that the client prefers.
 `Sender` gets every other call, and every call whose first attempt fails, with its number in the
 session, its deadline and that failure. So only `Sender` decides on repetitions. It also gets a
-command while much is under way, because that needs admission.
+call while much is under way, because that needs admission.
 """
 
 from __future__ import annotations
@@ -11,9 +11,16 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, Protocol, Self
+from typing import Any, Protocol, Self
 
-from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of, is_large_command
+from rafthttp.client.attempts import (
+    DIRECT_BYTES_MAX,
+    REFUSALS,
+    FailedAttempt,
+    answer_in,
+    body_of,
+    is_large_command,
+)
 from rafthttp.client.background import Background
 from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.client.errand import closed_during_call
@@ -24,9 +31,6 @@ from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.sessions.patience import Patience
-
-_DIRECT_BYTES_MAX: Final = 512 << 10
-"""Callers send at most so many bytes at a time. A link of 10 Mbit/s takes under half a second."""
 
 
 class OutageWatch(Protocol):
@@ -125,6 +129,8 @@ class _FirstAttempt:
         self._states_lost = sender.states_lost
         seconds = sender.first_attempt_seconds
         limit = AttemptLimit(sender.timeout, time.monotonic)
+        sender.traffic.prepare(self._address, call, limit)
+        self._limit = limit
         if is_large_command(call):
             post = self._background.post
             check = partial(sender.check_member, self._address)
@@ -138,7 +144,7 @@ class _FirstAttempt:
         size_bytes = call.size_bytes
         load = sender.admission.queue_for(size_bytes)
         other_bytes = load.under_way_bytes + (len(sender.direct_calls) - 1) * size_bytes
-        has_room = not other_bytes or other_bytes + size_bytes <= _DIRECT_BYTES_MAX
+        has_room = not other_bytes or other_bytes + size_bytes <= DIRECT_BYTES_MAX
         return has_room and not load.waiting_bytes
 
     def read_answer(self, frame: Frame) -> bool:
@@ -156,6 +162,8 @@ class _FirstAttempt:
     def note_interruption(self, error: BaseException) -> None:
         """Let the next call try another member, if a signal or cancellation has ended this one."""
         if isinstance(error, CommandError):  # this is the member's answer
+            return
+        if self._limit.is_making_progress:
             return
         sender = self._background.sender
         # Without the contact, the next call goes to the client's thread, behind `pass_over`.

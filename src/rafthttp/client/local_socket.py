@@ -13,7 +13,6 @@ from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.host.protocol import client_frames
 from rafthttp.http.cluster_view import ClusterView
-from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 
 
@@ -44,7 +43,6 @@ class LocalSocket:
         self._connect = connect
         self._note_memory = note_memory
         self._admit = admit
-        self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._watched: tuple[CallConnection, bytes] | None = None
         """Carries no call, so that the end of a member with this `memory` is noticed at once."""
 
@@ -52,10 +50,8 @@ class LocalSocket:
         """Implement `Route`. The member of another node counts as none."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        has_slot = False
         try:
             async with asyncio.timeout_at(deadline):
-                has_slot = await self._slots.acquire()
                 connection = self._pool.take(is_bounded=False)
                 while connection is None:
                     connection = await self._open(seconds)
@@ -63,9 +59,6 @@ class LocalSocket:
         except TimeoutError as error:
             text = f"no answer within {seconds:.3g} s"
             raise ForwardError(text, outcome=Outcome.DEFINITE) from error
-        finally:
-            if has_slot:
-                self._slots.release()
 
     async def ask_view(self, seconds: float) -> ClusterView | None:
         """Return `ClientWelcome.view` from a new connection, or raise `ForwardError`."""

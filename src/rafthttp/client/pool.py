@@ -16,10 +16,12 @@ from weakref import WeakSet
 
 from rafthttp.client.attempts import REFUSALS
 from rafthttp.client.connection import CallConnection, Frame
-from rafthttp.http.outgoing.attempt_limit import AttemptLimit
+from rafthttp.client.resuming import Resuming
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
 from rafthttp.interpreter.generations import generation
+from rafthttp.member.operations.client_format import HELD
 from rafthttp.raft.support import green_threads
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -55,6 +57,11 @@ class Pool:
 
     def __len__(self) -> int:
         return len(self._open)
+
+    @property
+    def busy_count(self) -> int:
+        """How many connections carry a call."""
+        return len(self._open) - len(self._idle)
 
     def add(self, connection: CallConnection) -> None:
         """Count a new connection. Its owner passes it to `give_back` or `call_on_loop`."""
@@ -102,9 +109,19 @@ class Pool:
         seconds: float,
         limit: AttemptLimit | None = None,
     ) -> Frame:
-        """Send a request once, and give the connection back; see `CallConnection.call`."""
+        """Send a request once, and give the connection back; see `CallConnection.call`.
+
+        A command that the member holds is resumed on the same connection, because another one to
+        the same address may lead to another member.
+        """
         try:
             answer = connection.call(frame(_CALL, body), seconds, limit)
+            if answer[0] == HELD and limit is not None:
+                with Resuming(answer, seconds, limit) as resuming:
+                    while resuming.is_held:
+                        body, seconds = resuming.next_request()
+                        answer = connection.call(frame(_CALL, body), seconds, limit)
+                        resuming.read(self._check_refusal(connection, answer))
             return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)
@@ -119,6 +136,12 @@ class Pool:
         """Do the same as `call`, and let the running event loop wait."""
         try:
             answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
+            if answer[0] == HELD:
+                with Resuming(answer, seconds, limit or find_limit()) as resuming:
+                    while resuming.is_held:
+                        body, seconds = resuming.next_request()
+                        answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
+                        resuming.read(self._check_refusal(connection, answer))
             return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)

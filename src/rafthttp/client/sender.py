@@ -5,7 +5,7 @@
 1. `_send_admitted` holds a command back while too many are under way.
 2. `_send_numbered` keeps the caller's number, or takes one. Members apply each number once.
 3. `_send_within_timeout` sets the limits of its attempts, and `_try_each_member` makes them.
-4. `_send_while_flowing` lets an attempt go on while it makes progress.
+4. `_send_while_flowing` waits for room (`traffic.py`), and lets an attempt go on while it moves.
 5. `_send_in_known_form` finds the form that the member can read, and `_send_once` sends it.
 
 The attempts of a renewal overlap (`renewal.py`).
@@ -50,16 +50,18 @@ from rafthttp.client.order import LOCAL, MemberOrder, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
 from rafthttp.client.renewal import Attempt, Renewal
+from rafthttp.client.resuming import Resuming
 from rafthttp.client.routes import Routes
 from rafthttp.client.session import SharedNumbering
 from rafthttp.client.settings import ClientSettings, ListedMembers
 from rafthttp.client.starvation import Starvation
+from rafthttp.client.traffic import Traffic
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
 from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.member.forwarding.admission import CommandAdmission
-from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
+from rafthttp.member.operations.client_format import HELD, SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import (
     ForwardError,
     Outcome,
@@ -132,6 +134,7 @@ class Sender:
         timeout: seconds for one call.
         first_attempt_seconds: the part of it for the first attempt of a command or query.
         admission: limits the commands under way. Other threads only look at its queues.
+        traffic: limits the attempts under way at each member.
         direct_calls: the commands that their callers send themselves, or are about to.
         tasks: owns the background tasks of the client.
         contacts: knows which members must be greeted before they get a request.
@@ -201,6 +204,7 @@ class Sender:
         )
         self.numbering = SharedNumbering()
         self.admission = CommandAdmission(self.timeout)
+        self.traffic = Traffic(self.timeout, self._pools)
         self.direct_calls: set[Sendable] = set()
         self._repetition_budget = asyncio.Semaphore(_REPEATING_MAX)
         self._opening = asyncio.Lock()
@@ -267,6 +271,8 @@ class Sender:
             return None
         address = order.first()
         if address is None or self._needs_greeting(address):
+            return None
+        if not self.traffic.has_room(address, call):
             return None
         pool = self._pools[address]
         if (connection := pool.take()) is None:
@@ -446,7 +452,10 @@ class Sender:
         )
 
         async def attempt(address: ServerAddress, attempt_seconds: float) -> Any:
-            return await self._send_once(address, request, attempt_seconds)
+            send_once = partial(self._send_once, address, request)
+            if request.is_renewal:
+                return await send_once(attempt_seconds)
+            return await self.traffic.send_request(address, send_once, attempt_seconds, rounds)
 
         first_seconds = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
         if request.is_renewal:
@@ -521,20 +530,17 @@ class Sender:
             seconds = min(attempt_seconds, seconds_left)
             try:
                 if self._needs_greeting(address):
-                    began = loop.time()
                     chosen = await self._choose_member(address, order, rounds, seconds)
-                    if chosen == address:
-                        seconds = max(seconds - (loop.time() - began), PACE.attempt_min)
-                    else:  # the slower member is next, in case the faster one fails
+                    if chosen != address:  # the slower member is next, in case the faster one fails
                         members = itertools.chain([address], _leave_out(chosen, members))
                         address = chosen
-                        seconds_left = rounds.deadline - loop.time()
-                        seconds = max(min(attempt_seconds, seconds_left), PACE.attempt_min)
+                    seconds_left = rounds.deadline - loop.time()
+                    seconds = max(min(attempt_seconds, seconds_left), PACE.attempt_min)
                 answer = await attempt(address, seconds)
             except RaftError as error:
                 note_failure(address, error)
             except asyncio.CancelledError:
-                if rounds.caller_expects_answer:
+                if rounds.caller_expects_answer and not rounds.was_moving:
                     self.contacts.forget(address)
                     order.pass_over(address)
                 raise
@@ -646,11 +652,17 @@ class Sender:
     ) -> Any:
         """Make one attempt at one member, for `seconds` after its last progress."""
         clock = asyncio.get_running_loop().time
+        call = pending.call
+        send = partial(self._send_in_known_form, call, rounds, address)
         with AttemptLimit(rounds.deadline - clock(), clock) as limit:
             limit.on_receiving = pending.on_receiving
-            if is_large_command(pending.call):
+            if is_large_command(call):
                 limit.check_member = partial(self.check_member, address)
-            return await self._send_in_known_form(pending.call, rounds, address, seconds)
+            if not pending.has_caller:
+                return await send(seconds)
+            if not call.is_query:
+                limit.on_progress = (self.admission.queue_for(call.size_bytes).note_progress,)
+            return await self.traffic.send_call(address, call, send, seconds, rounds, limit)
 
     async def _send_in_known_form(
         self, call: Sendable, rounds: Rounds, address: ServerAddress, seconds: float
@@ -676,6 +688,7 @@ class Sender:
         except UnknownRequestError:
             return await self._send_once(address, call.old_request(), seconds_left())
         if not call.is_answered_by(answer):
+            deadline = max(deadline, min(loop.time() + seconds, rounds.deadline))  # it has answered
             answer = await self._send_once(address, call.request(is_described=True), seconds_left())
         return answer
 
@@ -693,6 +706,11 @@ class Sender:
             route = self._members[address].attempt
         moves = self.cluster.moves
         response = await route(body, seconds)
+        if response[0] == HELD:
+            with Resuming(response, seconds, find_limit()) as resuming:
+                while resuming.is_held:
+                    resuming.read(await route(*resuming.next_request()))
+            response = resuming.answer
         if address == LOCAL:
             self._has_local_answer.set()
         answer = answer_in(address, *response)  # a refusal holds, whichever cluster has sent it

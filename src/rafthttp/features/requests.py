@@ -36,6 +36,11 @@ class Use(TaggedRequest, frozen=True):
             and gets none with an answer. Earlier releases ignore this field.
         call_seconds: how long the member may take to replicate a large change, once it has found
             a leader. Earlier releases ignore this field.
+        trace: only a request to the queues has one. It stands here to keep its position.
+        seconds_left: how long the member may hold a change (`held_commands.py`). With None, the
+            client cannot resume it. Earlier releases ignore this field.
+        answer_bytes_max: a read with a larger answer is refused, because the client's link is
+            full. Earlier releases ignore this field.
         subject: the feature in a sentence, such as "the cache".
         decoder: checks and decodes `operation`.
     """
@@ -45,6 +50,9 @@ class Use(TaggedRequest, frozen=True):
     is_stale: bool
     after: int | None = None
     call_seconds: float | None = None
+    trace: str = ""
+    seconds_left: float | None = None
+    answer_bytes_max: int | None = None
 
     subject: ClassVar[str]
     decoder: ClassVar[msgpack.Decoder[Any]]

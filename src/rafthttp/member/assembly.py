@@ -384,7 +384,7 @@ class Assembly:
         parts = self._owner.parts
         features = self._features
         return operation_table(
-            self._node, parts, backups, self._typed, features, self._get_agreement
+            self._node, parts, backups, self._typed, features, self._get_agreement, stack
         )
 
     def _end_responses(self) -> None:

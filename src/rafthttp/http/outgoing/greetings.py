@@ -27,6 +27,7 @@ from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
 from rafthttp.http.outgoing.connection import ClientConnection, ClientResponse
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.requests import (
+    CONNECTIONS_MAX,
     WHO_ARE_YOU,
     MemberClient,
     SingleRequest,
@@ -126,6 +127,12 @@ class GreetingClient(MemberClient):
         admit: Is called before each request and each stream. Its error passes to the caller, and
             nothing is sent then.
     """
+
+    _limits_connections = False
+    """The client limits its calls itself, so that a wait is not taken for a member's silence."""
+
+    _idle_connections_max = CONNECTIONS_MAX
+    """The answers to a batch come together, before the waiting calls can take their connections."""
 
     def __init__(
         self,

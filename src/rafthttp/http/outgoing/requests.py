@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
@@ -103,6 +103,11 @@ class MemberClient:
     Attributes:
         foreign_answers: Logs responses that no member has signed. Without it, errors quote them.
     """
+
+    _limits_connections: ClassVar[bool] = True
+    """Whether calls wait here for one of `CONNECTIONS_MAX`."""
+
+    _idle_connections_max: ClassVar[int] = IDLE_CONNECTIONS_MAX
 
     def __init__(
         self,
@@ -320,7 +325,8 @@ class MemberClient:
         try:
             with timed_block:
                 # Streams need introductions, too, so these do not wait behind calls that hang.
-                has_slot = receiver_id != NOBODY and await member.slots.acquire()
+                if self._limits_connections and receiver_id != NOBODY:
+                    has_slot = await member.slots.acquire()
                 headers = await self.request_headers(address)
                 if not keep_alive:
                     headers = (*headers, ("Connection", "close"))
@@ -580,7 +586,8 @@ class MemberClient:
 
     def _keep(self, member: _MemberConnections, connection: ClientConnection) -> None:
         """Keep a connection for the next call, if both sides allow it and there is room."""
-        if connection.reusable and not self._closed and len(member.idle) < IDLE_CONNECTIONS_MAX:
+        has_room = len(member.idle) < self._idle_connections_max
+        if connection.reusable and not self._closed and has_room:
             self._busy.discard(connection)
             member.idle.append((connection, time.monotonic()))
 

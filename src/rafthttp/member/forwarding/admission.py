@@ -9,6 +9,9 @@ keeps its part of the window while it is repeated, so the window also bounds the
 
 A burst waits as far as the measured rate serves it within its timeout. If further commands arrive
 behind such a backlog, that is an overload: until it ends, only those wait whose turn comes soon.
+
+A client's call waits beyond the time of its attempt while the queue moves. It keeps its place, so
+the queue sees the whole backlog. A client also has such queues for its queries.
 """
 
 from __future__ import annotations
@@ -21,9 +24,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from rafthttp.http.outgoing.attempt_limit import find_limit
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit, current_limit, find_limit
 from rafthttp.raft.errors import Outcome, OverloadedError, PausedError, RaftError, TimedOutError
-from rafthttp.raft.support.timeouts import Timeouts
+from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
 
 SMALL_SIZE_BYTES: Final = 512
 """Smaller commands are admitted only where they begin, because they may renew a lock."""
@@ -33,7 +36,7 @@ BATCHED_SIZE_BYTES: Final = 8 << 10
 
 _QUEUE_LIMITS_BYTES: Final = (SMALL_SIZE_BYTES, BATCHED_SIZE_BYTES, 128 << 10)
 
-_FIRST_WINDOW_BYTES: Final = 64 << 10
+FIRST_WINDOW_BYTES: Final = 64 << 10
 """The window until a rate is known. A link of 1 Mbit/s carries it in half a second."""
 
 SIZE_BYTES_MIN: Final = 1 << 10
@@ -61,6 +64,13 @@ half of a short timeout. So long without an answer is an outage, and without a r
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
 
+_SLOW_SECONDS: Final = 0.4
+"""If commands take longer, the next one may not finish within a client's attempt."""
+
+_RESERVE_LATENCIES: Final = 1.25
+_RESERVE_SECONDS_MIN: Final = 0.1
+"""A call that has waited is sent only with so much time left. Its outcome would else be unknown."""
+
 _RATE_MARGIN_NEW: Final = 1.5
 _RATE_MARGIN_WAITING: Final = 4.0
 """How much faster than measured the cluster may be: the first rates are low, and senders get uneven
@@ -71,11 +81,27 @@ _Turn: TypeAlias = asyncio.Future[RaftError | None]
 """Gets None if a command may go on, or else its error."""
 
 
+class Wording(NamedTuple):
+    """What the errors of a queue call its calls, and the text of its refusals."""
+
+    call: str
+    refusal: str
+
+
+_COMMANDS: Final = Wording(
+    "command",
+    "more commands of this size arrive than the cluster can store in time. This one was not sent;"
+    " try again later",
+)
+
+
 class _Waiter(NamedTuple):
     size: int
     since: float
     patience: float
     """How long its caller can wait, perhaps in several attempts."""
+    deadline: float
+    """When its call ends. This is infinite for one attempt, if the call's time is not known."""
 
 
 class CommandAdmission:
@@ -95,6 +121,15 @@ class CommandAdmission:
     def queue_for(self, size: int) -> AdmissionQueue:
         """Return the queue for commands of a size. Any thread may ask."""
         return self._queues[bisect(_QUEUE_LIMITS_BYTES, size)]
+
+    def is_busy(self, now: float) -> bool:
+        """Return whether several commands are under way, or one has just been served slowly."""
+        count = 0
+        for queue in self._queues:
+            if now < queue.slow_until:
+                return True
+            count += queue.under_way_count
+        return count > 1
 
     async def run(
         self,
@@ -117,9 +152,12 @@ class CommandAdmission:
             small_queue, *other_queues = self._queues  # small commands count for more than they are
             held_bytes = sum(other.under_way_bytes + other.waiting_bytes for other in other_queues)
             fits = queue is small_queue or held_bytes + size <= self._bytes_max
-            await queue.wait(size, timeout, fits=fits)
-            # The event loop may have been late, and a timeout must be above 0.
-            timeout = max(began + timeout - clock(), (timeout - _patience(timeout)) / 2)
+            if (limit := current_limit()) is not None and limit.outlasts_backlog:
+                timeout = await queue.wait_while_moving(size, timeout, limit, fits=fits)
+            else:
+                await queue.wait(size, timeout, fits=fits)
+                # The event loop may have been late, and a timeout must be above 0.
+                timeout = max(began + timeout - clock(), (timeout - _patience(timeout)) / 2)
             began = clock()
         try:
             result = await send(command, timeout, *args)
@@ -134,11 +172,28 @@ class AdmissionQueue:
     """The commands of similar size. Other threads may read the attributes.
 
     A command counts in `waiting_bytes` until its turn, and then in `under_way_bytes` until it ends.
+
+    Attributes:
+        first_window_bytes: the window until a rate is known. The owner may change it.
+        window_bytes_min: a bound of the window, whatever the rate. The owner may change it.
+        window_bytes_max: the same.
+        overlaps: whether two commands of any size fit, so that one is sent while the other is
+            written. The owner may change it.
+        moved_at: when a command last had its answer, or made progress.
+        slow_until: until then, a recent answer shows that commands are served, but slowly.
     """
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self, timeout: float, wording: Wording = _COMMANDS) -> None:
         self.under_way_bytes = 0
+        self.under_way_count = 0
         self.waiting_bytes = 0
+        self.first_window_bytes: float = FIRST_WINDOW_BYTES
+        self.window_bytes_min = 0.0
+        self.window_bytes_max = math.inf
+        self.overlaps = True
+        self.moved_at = -math.inf
+        self.slow_until = -math.inf
+        self._wording = wording
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
         self._waiting = OrderedDict[_Turn, _Waiter]()
@@ -149,16 +204,27 @@ class AdmissionQueue:
         self._reset_estimates(0.0)
 
     def _reset_estimates(self, now: float) -> None:
-        self._window_bytes: float = _FIRST_WINDOW_BYTES
+        self._set_window(self.first_window_bytes)
         self._bytes_a_second = 0.0
+        self._latency = 0.0
+        """The mean of the last sample."""
         self._latency_min = _LATENCY_SECONDS_MAX
         """The time that the network and the disks need without any queue."""
-        self._sample_bytes = 0
-        self._sample_began = now
+        self._begin_sample(now)
         self._was_full = False
         """Whether commands have waited ever since the sample began."""
         self._is_settled = False
         """Whether the rate is all that the cluster can do. Until then, only a lower bound."""
+
+    def _begin_sample(self, now: float) -> None:
+        self._sample_began = now
+        self._sample_bytes = 0
+        self._sample_byte_seconds = 0.0
+        """The sum of each answered command's size, times its latency."""
+        self._sample_under_way_bytes = self.under_way_bytes
+
+    def _set_window(self, size_bytes: float) -> None:
+        self._window_bytes = min(max(size_bytes, self.window_bytes_min), self.window_bytes_max)
 
     def enter(self, size: int, now: float) -> bool:
         """Count a command as under way, and return True, if it need not wait."""
@@ -166,26 +232,61 @@ class AdmissionQueue:
         if not under_way:
             if now - self._served_at > _LATENCY_SECONDS_MAX:
                 self._reset_estimates(now)
-        elif self._waiting or (under_way >= self._window_bytes and under_way >= 2 * size):
-            return False  # as `_has_room`, which would cost every command a call
+        elif self._waiting or (under_way >= self._window_bytes and not self._has_room(size)):
+            return False
         self.under_way_bytes = under_way + size
+        self.under_way_count += 1
         return True
 
     def enter_all(self, sizes: list[int], now: float) -> bool:
         """Do the same as `enter` for each of several commands, or else for none."""
         under_way_before = self.under_way_bytes
+        count_before = self.under_way_count
         if all(self.enter(size, now) for size in sizes):
             return True
         self.under_way_bytes = under_way_before
+        self.under_way_count = count_before
         return False
 
     async def wait(self, size: int, timeout: float, *, fits: bool) -> None:
         """Return once a command counts as under way, or raise its definite error."""
-        loop = asyncio.get_running_loop()
-        now = loop.time()
+        now = asyncio.get_running_loop().time()
         patience = _patience(timeout)
         call_patience = _patience(find_limit().call_seconds)  # a client sends it with a large call
-        waiter = _Waiter(size, now, max(patience, call_patience, self._patience))
+        deadline = math.inf if self._is_attempt(patience) else now + timeout
+        waiter = _Waiter(size, now, max(patience, call_patience, self._patience), deadline)
+        await self._wait_for_turn(waiter, patience, partial(self._expire, patience), fits=fits)
+
+    async def wait_while_moving(
+        self, size: int, seconds: float, limit: AttemptLimit, *, fits: bool = True
+    ) -> float:
+        """Do the same as `wait`, for an attempt that ends after `seconds` without any progress.
+
+        Returns:
+            The seconds that are left for the attempt.
+        """
+        loop = asyncio.get_running_loop()
+        call_patience = _patience(limit.call_seconds)
+        now = loop.time()
+        # Calls with the same timeout must count as equally patient.
+        waiter = _Waiter(size, now, math.ceil(call_patience), now + limit.call_seconds)
+        check = partial(self._check_progress, seconds, limit)
+        await self._wait_for_turn(waiter, min(seconds, call_patience), check, fits=fits)
+        now = loop.time()
+        seconds_left = max(waiter.since, self.moved_at) + seconds - now
+        if seconds_left < seconds / 2 or limit.call_seconds <= 0:
+            error = self._timed_out_error(now - waiter.since)
+            self.fail(size, now, error)
+            raise error
+        return min(seconds_left, limit.call_seconds)
+
+    async def _wait_for_turn(
+        self, waiter: _Waiter, seconds: float, check: Callable[[_Turn], None], *, fits: bool
+    ) -> None:
+        """Join the queue, and call `check` after so many seconds without a turn."""
+        loop = asyncio.get_running_loop()
+        size = waiter.size
+        now = waiter.since
         if not self._waiting:
             self._was_full = False
             self._is_settled = False
@@ -194,12 +295,12 @@ class AdmissionQueue:
             self._note_overload(waiter.patience, now)
         if is_too_late or not fits:
             # Callers that repeat at once would else take the processor from the other commands.
-            await asyncio.sleep(min(_SAMPLE_SECONDS, patience))
-            raise _overloaded_error()
+            await asyncio.sleep(min(_SAMPLE_SECONDS, seconds))
+            raise self._overloaded_error()
         turn: _Turn = loop.create_future()
         self._waiting[turn] = waiter
         self.waiting_bytes += size
-        self._timeouts.add(turn, now + patience, partial(self._expire, patience))
+        self._timeouts.add(turn, now + seconds, check)
         try:
             if await turn is None:
                 return
@@ -210,22 +311,28 @@ class AdmissionQueue:
                 self.fail(size, loop.time(), error)
             raise
         try:
-            raise turn.result() or _overloaded_error()
+            raise turn.result() or self._overloaded_error()
         finally:
             del turn  # a reference cycle would keep the command in memory
 
     def finish(self, size: int, began: float, now: float) -> None:
         """Note that a command has its answer."""
         self.under_way_bytes -= size
+        self.under_way_count -= 1
         self._sample_bytes += size
         self._served_at = now
-        if now - began < self._latency_min:
-            self._latency_min = now - began
+        self.moved_at = now
+        latency = now - began
+        self._sample_byte_seconds += size * latency
+        if latency < self._latency_min:
+            self._latency_min = latency
+        if latency > _SLOW_SECONDS:
+            self.slow_until = now + latency + _LATENCY_SECONDS_MAX
         # A lump of answers could hide an overload, so until then a sample spans a round trip.
         if now - self._sample_began >= _SAMPLE_SECONDS and (
             began >= self._sample_began or self._is_overloaded(now)
         ):
-            self._end_sample(now - began, now)
+            self._end_sample(size, latency, now)
         if self._waiting:
             # Until the sample is complete, its bytes are a lower bound of what the window can be.
             served_bytes: float = self._sample_bytes
@@ -233,32 +340,46 @@ class AdmissionQueue:
                 seconds = max(now - min(began, self._sample_began), _SAMPLE_SECONDS / 16)
                 served_bytes *= max(_SAMPLE_SECONDS / seconds, 1)
             window = self._limit_window(served_bytes, served_bytes / _SAMPLE_SECONDS)
-            self._window_bytes = max(self._window_bytes, window)
-            self._give_turns()
+            self._set_window(max(self._window_bytes, window))
+            self._give_turns(now)
+
+    def note_progress(self, progress_at: float) -> None:
+        """Note that a command under way has come closer to its answer. Any thread may call this."""
+        self.moved_at = max(self.moved_at, progress_at)
 
     def fail(self, size: int, now: float, error: BaseException) -> None:
         """Note that a command has ended without an answer, or was refused further on."""
         self.under_way_bytes -= size
-        if now - self._served_at > _LATENCY_SECONDS_MAX:
+        self.under_way_count -= 1
+        if now - self.moved_at > _LATENCY_SECONDS_MAX + self._latency:
             self._reset_estimates(now)
         is_overload = isinstance(error, OverloadedError) and not isinstance(error, PausedError)
         if is_overload and self._waiting:
             self._note_overload(self._patience, now)
-        self._give_turns()
+        self._give_turns(now)
 
-    def _end_sample(self, latency: float, now: float) -> None:
+    def _measure_rate(self, last_size: int, now: float) -> float:
+        """Return the sample's bytes a second, also if it has only the end of a lump of answers."""
         rate = self._sample_bytes / (now - self._sample_began)
+        if self._latency <= now - self._sample_began:
+            return rate
+        under_way_bytes = max(self._sample_under_way_bytes, self.under_way_bytes) + last_size
+        return min(rate, under_way_bytes / self._latency)  # Little's law
+
+    def _end_sample(self, last_size: int, latency: float, now: float) -> None:
+        self._latency = self._sample_byte_seconds / self._sample_bytes
+        rate = self._measure_rate(last_size, now)
         has_queued = latency > min(
             _GROWTH * self._latency_min, self._latency_min + _SAMPLE_SECONDS / 2
         )
         may_grow = rate >= _GROWTH * self._bytes_a_second and latency < _LATENCY_SECONDS_MAX
-        self._is_settled = self._was_full and has_queued and not may_grow
+        is_widest = self._window_bytes >= self.window_bytes_max
+        self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
         window = rate * (_SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
         window = self._limit_window(window, rate)
-        self._window_bytes = window if self._was_full else max(window, _FIRST_WINDOW_BYTES)
-        self._sample_bytes = 0
-        self._sample_began = now
+        self._set_window(window if self._was_full else max(window, self.first_window_bytes))
+        self._begin_sample(now)
         self._was_full = bool(self._waiting)
         if self._waiting:
             last = next(reversed(self._waiting.values()))
@@ -271,17 +392,21 @@ class AdmissionQueue:
         return min(window_bytes, _ROUND_TRIPS_MAX * round_trip_bytes + _SPARE_BYTES_MAX)
 
     def _has_room(self, size: int) -> bool:
-        """Two commands of any size fit, so that one is sent while the other is written."""
         under_way = self.under_way_bytes
-        return under_way < self._window_bytes or under_way < 2 * size
+        return under_way < self._window_bytes or under_way < (2 if self.overlaps else 1) * size
 
-    def _give_turns(self) -> None:
+    def _give_turns(self, now: float) -> None:
         while self._waiting:
             turn, waiter = next(iter(self._waiting.items()))
             if not self._has_room(waiter.size):
                 return
+            if now > self._last_chance(waiter, waiter.deadline) and self.moved_at > waiter.since:
+                self._end_wait(turn, self._overloaded_error())
+                self._note_overload(waiter.patience, now)
+                continue
             if not turn.cancelled():
                 self.under_way_bytes += waiter.size
+                self.under_way_count += 1
             self._end_wait(turn, None)
 
     def _end_wait(self, turn: _Turn, error: RaftError | None) -> None:
@@ -291,18 +416,42 @@ class AdmissionQueue:
 
     def _expire(self, patience: float, turn: _Turn) -> None:
         now = turn.get_loop().time()
-        # A client's call has spent a little of its timeout before it gets here.
-        is_attempt = patience < self._patience - _SAMPLE_SECONDS
-        is_silent = self._served_at <= max(now - _LATENCY_SECONDS_MAX, self._waiting[turn].since)
+        is_attempt = self._is_attempt(patience)
+        is_silent = self._is_silent(self._waiting[turn], now)
         if (is_attempt or is_silent) and not self._is_overloaded(now):
-            text = f"the command was not sent in {patience:.3g} s: earlier ones have no answer yet"
-            self._end_wait(turn, TimedOutError(text, outcome=Outcome.DEFINITE))
+            self._end_wait(turn, self._timed_out_error(patience))
         else:  # the rate has promised too much
-            self._end_wait(turn, _overloaded_error())
+            self._end_wait(turn, self._overloaded_error())
             self._note_overload(max(patience, self._patience), now)
 
+    def _check_progress(self, seconds: float, limit: AttemptLimit, turn: _Turn) -> None:
+        """End a wait if the queue has stood for `seconds`, or if the call could not finish."""
+        now = turn.get_loop().time()
+        waiter = self._waiting[turn]
+        silent_at = max(waiter.since, self.moved_at) + seconds
+        next_check = min(silent_at, self._last_chance(waiter, now + limit.call_seconds))
+        if next_check > now + TIMER_ERROR_SECONDS:
+            self._timeouts.add(turn, next_check, partial(self._check_progress, seconds, limit))
+        elif next_check == silent_at or self.moved_at <= waiter.since:
+            self._end_wait(turn, self._timed_out_error(now - waiter.since))
+        else:
+            self._end_wait(turn, self._overloaded_error())
+            self._note_overload(waiter.patience, now)
+
+    def _is_attempt(self, patience: float) -> bool:
+        # A client's call has spent a little of its timeout before it gets here.
+        return patience < self._patience - _SAMPLE_SECONDS
+
+    def _last_chance(self, waiter: _Waiter, deadline: float) -> float:
+        """Return when a command must be sent at the latest, to have its answer by a deadline."""
+        reserve = max(_RESERVE_LATENCIES * self._latency, _RESERVE_SECONDS_MIN)
+        return max(deadline - reserve, (waiter.since + deadline) / 2)
+
+    def _is_silent(self, waiter: _Waiter, now: float) -> bool:
+        return self.moved_at <= max(now - _LATENCY_SECONDS_MAX, waiter.since)
+
     def _is_overloaded(self, now: float) -> bool:
-        return now - self._refused_at < _LATENCY_SECONDS_MAX
+        return now - self._refused_at < max(_LATENCY_SECONDS_MAX, self._latency)
 
     def _note_overload(self, patience: float, now: float) -> None:
         is_new = not self._is_overloaded(now) or patience > self._overload_patience
@@ -316,7 +465,9 @@ class AdmissionQueue:
         age = now - waiter.since
         if self._is_overloaded(now) and waiter.patience <= self._overload_patience:
             if age < _LATENCY_SECONDS_MAX - _SAMPLE_SECONDS:
-                return ahead_bytes > self._bytes_a_second * _SOON_SECONDS
+                rate = self._bytes_a_second
+                is_next_late = 0 < rate * waiter.patience / 4 < waiter.size
+                return is_next_late or ahead_bytes > rate * _SOON_SECONDS
             # It is too late for a quick refusal, so it stays while it has time for the next queue.
             return age > waiter.patience * 2 / 3
         seconds = (waiter.patience - age) * (_RATE_MARGIN_WAITING if age else _RATE_MARGIN_NEW)
@@ -326,18 +477,19 @@ class AdmissionQueue:
         ahead_bytes = 0
         for turn, waiter in list(self._waiting.items()):
             if self._is_too_late(waiter, ahead_bytes, now):
-                self._end_wait(turn, _overloaded_error())
+                self._end_wait(turn, self._overloaded_error())
             else:
                 ahead_bytes += waiter.size
+
+    def _overloaded_error(self) -> OverloadedError:
+        return OverloadedError(self._wording.refusal)
+
+    def _timed_out_error(self, seconds: float) -> TimedOutError:
+        call = self._wording.call
+        text = f"the {call} was not sent in {seconds:.3g} s: earlier ones have no answer yet"
+        return TimedOutError(text, outcome=Outcome.DEFINITE)
 
 
 def _patience(timeout: float) -> float:
     """Return how long a command may wait. If it were sent later, its outcome would be unknown."""
     return max(timeout - _LATENCY_SECONDS_MAX, timeout / 2)
-
-
-def _overloaded_error() -> OverloadedError:
-    return OverloadedError(
-        "more commands of this size arrive than the cluster can store in time. This one was not"
-        " sent; try again later"
-    )

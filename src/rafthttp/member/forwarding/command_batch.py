@@ -46,6 +46,12 @@ class _Requests(Protocol):
 
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]: ...
 
+    def may_have_backlog(self) -> bool: ...
+
+    def wait_while_working(
+        self, send: Callable[[], Awaitable[Any]], size: int, seconds: float
+    ) -> Awaitable[Any]: ...
+
 
 class CommandBatch:
     """The commands of one turn of the event loop. Do not use it after a wait.
@@ -68,10 +74,15 @@ class CommandBatch:
         self.clock = asyncio.get_running_loop().time
         self.began = self.clock()
         self._begin_attempt = begin_attempt
+        self._has_backlog = is_local
         self._size_bytes_max = min(BATCHED_SIZE_BYTES - 1, requests.command_size_bytes_max)
 
-    def send(self, command: Command, timeout: float) -> SentCommand | None:
+    def send(
+        self, command: Command, timeout: float, call_seconds: float | None = None
+    ) -> SentCommand | None:
         """Begin a command, or return None if it is large, or must wait and is not urgent.
+
+        With `call_seconds`, its attempt may take that long; see `SentCommand.is_long`.
 
         Raises:
             ConfigError: its request id is malformed.
@@ -88,13 +99,22 @@ class CommandBatch:
         if not (has_place or is_urgent):
             return None
         self.requests.commands += 1
+        attempt_seconds = timeout
+        if call_seconds is not None and self._may_have_backlog():
+            attempt_seconds = max(timeout, call_seconds)
         try:
-            attempt = self._begin_attempt(envelope, timeout)
+            attempt = self._begin_attempt(envelope, attempt_seconds)
         except Exception as error:  # noqa: BLE001 - `SentCommand.repeat` decides on it
             attempt = refused(error)
-        return SentCommand(
+        sent = SentCommand(
             self, envelope, timeout, attempt, queue if has_place else None, counted_bytes
         )
+        sent.is_long = attempt_seconds > timeout
+        return sent
+
+    def _may_have_backlog(self) -> bool:
+        self._has_backlog = self._has_backlog or self.requests.may_have_backlog()
+        return self._has_backlog
 
 
 class SentCommand:
@@ -102,9 +122,18 @@ class SentCommand:
 
     Attributes:
         attempt: the future of its first attempt.
+        is_long: whether that attempt outlasts the timeout. If it is slow, call `wait_for_answer`.
     """
 
-    __slots__ = ("_batch", "_counted_bytes", "_envelope", "_queue", "_timeout", "attempt")
+    __slots__ = (
+        "_batch",
+        "_counted_bytes",
+        "_envelope",
+        "_queue",
+        "_timeout",
+        "attempt",
+        "is_long",
+    )
 
     def __init__(
         self,
@@ -119,6 +148,7 @@ class SentCommand:
         self._envelope = envelope
         self._timeout = timeout
         self.attempt = attempt
+        self.is_long = False
         self._queue = queue
         """None if it has no place, or has left it."""
         self._counted_bytes = counted_bytes
@@ -127,6 +157,11 @@ class SentCommand:
     def deadline(self) -> float:
         """The time of the event loop at which its timeout ends."""
         return self._batch.began + self._timeout
+
+    @property
+    def age(self) -> float:
+        """The seconds since its batch began."""
+        return self._batch.clock() - self._batch.began
 
     @property
     def has_failed(self) -> bool:
@@ -139,7 +174,20 @@ class SentCommand:
         answer = self.attempt.result()
         return answer[1] if self._batch.is_local else answer
 
-    async def repeat(self) -> Any:
+    async def wait_for_answer(self) -> Any:
+        """Wait for a long attempt while the member works, and else do the same as `repeat`."""
+        seconds = self.deadline - self._batch.clock()
+        size = len(self._envelope)
+        try:
+            await self._batch.requests.wait_while_working(lambda: self.attempt, size, seconds)
+        except RaftError as error:
+            return await self.repeat(error.with_traceback(None))
+        except BaseException as error:
+            self._leave_place(error)
+            raise
+        return self.take_answer()
+
+    async def repeat(self, first_error: RaftError | None = None) -> Any:
         """Retry as far as the error of the first attempt allows, and return the answer.
 
         Raises:
@@ -149,7 +197,11 @@ class SentCommand:
         attempt = partial(requests.attempt, self._envelope)
         try:
             answer = await requests.retries.repeat(
-                attempt, self._find_error(), self._batch.began, self._timeout, Effect.ONCE
+                attempt,
+                first_error or self._find_error(),
+                self._batch.began,
+                self._timeout,
+                Effect.ONCE,
             )
         except BaseException as error:
             self._leave_place(error)

@@ -17,12 +17,17 @@ from typing import Any, Final
 from rafthttp.features.cluster_state import is_urgent
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
-from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit, find_limit
+from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit, current_limit
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.member.forwarding import format as messages
-from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, CommandAdmission
+from rafthttp.member.forwarding.admission import (
+    SIZE_BYTES_MIN,
+    SMALL_SIZE_BYTES,
+    CommandAdmission,
+)
 from rafthttp.member.forwarding.batches import Forwarder
 from rafthttp.member.forwarding.command_batch import CommandBatch
+from rafthttp.member.forwarding.long_attempt import WORKING_SECONDS, wait_while_working
 from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.member.forwarding.proposer import Proposer
 from rafthttp.member.forwarding.retries import Retries
@@ -273,11 +278,51 @@ class MemberRequests(BaseRequests):
 
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Send a command once, and leave time for another attempt in case the answer is lost."""
-        if len(envelope) >= LARGE_COMMAND_BYTES:  # a client waits for it beyond its own attempt
-            timeout = max(timeout, find_limit().call_seconds)
+        if (limit := current_limit()) is not None and limit.call_seconds > timeout:
+            size = len(envelope)
+            is_large = size >= LARGE_COMMAND_BYTES
+            if limit.outlasts_backlog and (is_large or self.may_have_backlog()):
+                call_seconds = limit.call_seconds
+                apply = self._leader_client.apply
+                send = partial(apply, self._raft, envelope, call_seconds, call_seconds)
+                seconds = max(timeout, WORKING_SECONDS) if is_large else timeout
+                return self.wait_while_working(send, size, seconds)
+            if is_large:  # a client of an earlier release checks the quorum itself
+                timeout = limit.call_seconds
         if self._raft.state is State.LEADER:
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)
         return self._leader_client.apply(self._raft, envelope, _limit_attempt(timeout), timeout)
+
+    def may_have_backlog(self) -> bool:
+        """Return whether a command without an answer is more likely to wait than to be lost.
+
+        A follower repeats a lone command soon, because its stream may have been dropped while idle.
+        """
+        if self._raft.state is State.LEADER:
+            return not self._leader_client.proposer.may_hold_commands
+        return self.admission.is_busy(self._clock())
+
+    def wait_while_working(
+        self, send: Callable[[], Awaitable[Any]], size: int, seconds: float
+    ) -> Awaitable[Any]:
+        """Wait for an attempt that has the time of its whole call; see `long_attempt.py`."""
+        note_progress = self.admission.queue_for(size).note_progress
+        applied_before = self._raft.applied_index
+
+        async def is_working(timeout: float) -> bool:
+            nonlocal applied_before
+            raft = self._raft
+            is_stuck = applied_before == raft.applied_index < raft.commit_index
+            applied_before = raft.applied_index
+            if is_stuck and raft.state is State.LEADER:  # a follower's answer needs no own copy
+                return False
+            try:
+                await self.reach_quorum(timeout)
+            except RaftError:
+                return False
+            return True
+
+        return wait_while_working(send, is_working, note_progress, seconds)
 
     def begin_batch(self) -> CommandBatch | None:
         """Return a batch for this turn, or None if its commands may have to wait for a leader.

@@ -3,6 +3,8 @@
 A body is msgpack `[seconds, [kind, field, ...]]`: how long the member may take, and one of the
 requests below or of a feature. A later release may add fields at the end. The response is that of
 one forwarded command (`forwarding/format.py`). Every request may be sent again, to any member.
+
+A command with `seconds_left` may get the status `HELD` instead, and its client then sends `Resume`.
 """
 
 from __future__ import annotations
@@ -21,6 +23,17 @@ CALL: Final = "call"
 
 SECONDS_MAX: Final = 3600.0
 """The longest time for which a member works on one request."""
+
+HELD: Final = 202
+"""The status of an answer whose body is a ticket: the member goes on with the command."""
+
+ANSWER_TOO_LARGE: Final = 412
+"""The status instead of a query's answer that exceeds `answer_bytes_max`."""
+
+UNKNOWN_TICKET: Final = 410
+"""The status of the answer to `Resume` from a member that does not hold the command."""
+
+_Seconds: TypeAlias = Annotated[float, Meta(gt=0, le=SECONDS_MAX)]
 
 
 class Open(TaggedRequest, frozen=True):
@@ -64,6 +77,8 @@ class Invoke(TaggedRequest, frozen=True):
             member refuses it again without writing an entry.
         task: the task that makes a call with a key (`state.sessions.task_origins`). A member
             of an earlier release ignores it.
+        seconds_left: see `Use`.
+        answer_bytes_max: see `Use`.
     """
 
     name: str
@@ -77,12 +92,26 @@ class Invoke(TaggedRequest, frozen=True):
     call_seconds: float | None = None
     was_paused: bool = False
     task: bytes = b""
+    seconds_left: float | None = None
+    answer_bytes_max: int | None = None
 
 
-ClientRequest: TypeAlias = Open | Call | Invoke | Use | PlainRequest
+class Resume(TaggedRequest, frozen=True):
+    """Go on waiting for a command that the member holds. The answer is that to the command.
+
+    Attributes:
+        ticket: the body of the member's answer `HELD`.
+        seconds_left: see `Use`.
+    """
+
+    ticket: bytes
+    seconds_left: _Seconds
+
+
+ClientRequest: TypeAlias = Open | Call | Invoke | Resume | Use | PlainRequest
 
 
 def request_decoder(feature_requests: Iterable[type[TaggedRequest]]) -> Callable[[bytes], Any]:
     """Return a function that decodes a body into its seconds and its request."""
-    request_type: Any = reduce(or_, feature_requests, Open | Call | Invoke)
-    return msgpack.Decoder(tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], request_type]).decode
+    request_type: Any = reduce(or_, feature_requests, Open | Call | Invoke | Resume)
+    return msgpack.Decoder(tuple[_Seconds, request_type]).decode

@@ -1,0 +1,92 @@
+"""`FullLink`: holds back a client's large transfers while its link cannot carry them in time.
+
+A window limits one client, and lets at least one call go on. If many clients share a link, even
+that can be too much: each transfer is then too slow, and none completes. So a client whose transfer
+was too slow at every member pauses: for a random time it refuses similar ones, and others get the
+link. For a minute, it also pauses after each transfer that needs over half of the timeout.
+
+Smaller calls go on. Only the member knows the size of an answer, so it gets the limit for those.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from typing import Final
+
+from rafthttp.http.outgoing.attempt_limit import SlowTransfer
+from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
+
+_SIMILAR_SHARE: Final = 0.5
+"""A transfer is similar if it has more than this part of the bytes."""
+
+_PAUSE_SECONDS_MAX: Final = 30.0
+"""A pause also ends once it has refused no call for a timeout."""
+
+_SUSPECTED_SECONDS: Final = 60.0
+
+_CAUSE: Final = "the link to the members is overloaded or too slow"
+
+
+class FullLinkError(OverloadedError):
+    """A client's link cannot carry a call, or its answer, in time."""
+
+    @classmethod
+    def of(cls, transfer: SlowTransfer) -> FullLinkError:
+        """Return the error for a link on which this transfer has been too slow."""
+        return cls(f"{_CAUSE}: {transfer}. Nothing was done; try again later, or raise the timeout")
+
+
+class LateRequestError(TimedOutError):
+    """A command leaves too slowly to arrive in time, but the system may still deliver it."""
+
+    @classmethod
+    def of(cls, transfer: SlowTransfer) -> LateRequestError:
+        """Return the error for this transfer of the command."""
+        text = f"{_CAUSE}: {transfer}. The command may still arrive, and be applied"
+        return cls(text, outcome=Outcome.UNKNOWN)
+
+
+class FullLink:
+    """One direction of a client's link. Times are monotonic. Any thread may call `is_suspected`."""
+
+    def __init__(self, timeout: float) -> None:
+        self._timeout = timeout
+        self._transfer: SlowTransfer | None = None
+        self._paused_until = -math.inf
+        self._suspected_until = -math.inf
+        self._loaded_until = -math.inf
+        """The deadline of the last call that was slow or refused. Then the load has ended."""
+
+    def is_suspected(self, now: float) -> bool:
+        """Return whether the link was full so recently that another member would not help."""
+        return now < self._suspected_until
+
+    def size_bytes_max(self, now: float) -> int | None:
+        """Return the size of the largest transfer that may begin now, or None for any."""
+        if self._transfer is None or now >= min(self._paused_until, self._loaded_until):
+            return None
+        return int(_SIMILAR_SHARE * self._transfer.size_bytes)
+
+    def note_failed(self, transfer: SlowTransfer, now: float, deadline: float) -> None:
+        """Note that a call with this deadline ends because its transfer was too slow."""
+        if transfer.seconds > self._timeout:  # or else the call has only come late
+            self._suspected_until = now + _SUSPECTED_SECONDS
+        self.note_ended(transfer, now, deadline)
+
+    def note_ended(self, transfer: SlowTransfer, now: float, deadline: float) -> None:
+        """Note how long the transfer of a call with this deadline has taken, or would have."""
+        if transfer.seconds <= self._timeout / 2 or not self.is_suspected(now):
+            return
+        if self.size_bytes_max(now) is None:
+            self._transfer = transfer
+            # The time of one transfer is about that which the link needs for all that share it.
+            pause_max = min(2 * transfer.seconds, _PAUSE_SECONDS_MAX)
+            self._paused_until = now + random.uniform(0, pause_max)  # noqa: S311 - jitter
+        self._loaded_until = max(self._loaded_until, deadline)
+
+    def refuse(self, deadline: float) -> FullLinkError:
+        """Return the error of a call with this deadline that exceeds `size_bytes_max`."""
+        assert self._transfer is not None, "there is a limit"
+        self._loaded_until = max(self._loaded_until, deadline)
+        return FullLinkError.of(self._transfer)

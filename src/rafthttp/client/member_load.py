@@ -1,0 +1,154 @@
+"""`MemberLoad`: limits the attempts that a client has under way at one member.
+
+The others wait in order, within the timeout of their calls. That wait is no silence of the member
+while earlier attempts get their answers (`AdmissionQueue.wait_while_moving`).
+
+Queries get a window as commands do, so that their answers do not pile up on the link. Commands have
+passed the client's admission, and only need a connection here. Each kind has its own window, so
+that reads go on while writes hang. Renewals, probes and background work do not come here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Sized
+from typing import Any, Final
+
+from rafthttp.client.invocation import Sendable
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit, SlowAnswers
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
+from rafthttp.member.forwarding.admission import (
+    FIRST_WINDOW_BYTES,
+    SIZE_BYTES_MIN,
+    AdmissionQueue,
+    Wording,
+)
+from rafthttp.raft.errors import ForwardError, is_caused_by
+
+_QUERIES: Final = Wording(
+    "query",
+    "this client makes more queries than the member, or the link to it, can answer in time. This"
+    " one was not sent; try again later",
+)
+_OTHERS: Final = Wording(
+    "call",
+    "this client makes more calls than its connections to the member can carry in time. This one"
+    " was not sent; try again later",
+)
+
+_FIRST_ANSWER_BYTES: Final = 32 << 10
+"""The guess for a client's first answers, of which two are then under way."""
+
+_NEWEST_SHARE: Final = 0.25
+
+_CAUTIOUS_SECONDS: Final = 10.0
+_CAUTIOUS_COUNT: Final = 2
+
+
+class AnswerSize:
+    """The usual size of the answers to a client's queries. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self.size_bytes: float = _FIRST_ANSWER_BYTES
+        self._share = 1.0
+
+    def note(self, size_bytes: int) -> None:
+        """Note the size of an answer that has arrived, or has begun to arrive."""
+        self.size_bytes += self._share * (size_bytes - self.size_bytes)
+        self._share = _NEWEST_SHARE
+
+
+class Silences:
+    """Whether any attempt of a client has recently ended without an answer.
+
+    Its own calls, and those of its neighbours, may have filled the link so that nothing came
+    through in time. So its windows then begin small, at every member.
+    """
+
+    def __init__(self) -> None:
+        self.cautious_until = -math.inf
+
+    def note(self, error: BaseException, now: float) -> None:
+        """Note the error of an attempt."""
+        if isinstance(error, ForwardError) and is_caused_by(error, TimeoutError):
+            self.cautious_until = now + _CAUTIOUS_SECONDS
+
+
+class MemberLoad:
+    """The attempts at one member. Other threads may only look at its attributes.
+
+    Args:
+        timeout: the usual seconds for a call.
+        answer_size: decides how many queries are under way until their rate is known.
+        silences: makes the windows begin small.
+        streams: the open streams, each of which can carry one more call than the connections.
+
+    Attributes:
+        slow_answers: lets an attempt go on while the member answers those ahead of it.
+        requests: the window for requests without a number.
+    """
+
+    def __init__(
+        self, timeout: float, answer_size: AnswerSize, silences: Silences, streams: Sized = ()
+    ) -> None:
+        self.slow_answers = SlowAnswers()
+        self.requests = AdmissionQueue(timeout, _OTHERS)
+        self._commands = AdmissionQueue(timeout, _OTHERS)
+        self._queries = AdmissionQueue(timeout, _QUERIES)
+        self._stale_queries = AdmissionQueue(timeout, _QUERIES)
+        self._queries.overlaps = False
+        self._stale_queries.overlaps = False
+        self._answer_size = answer_size
+        self._silences = silences
+        self._streams = streams
+
+    def window_for(self, call: Sendable) -> AdmissionQueue:
+        """Return the window that a call must pass."""
+        if not call.is_query:
+            return self._commands
+        return self._stale_queries if call.is_stale else self._queries
+
+    async def run(
+        self,
+        window: AdmissionQueue,
+        attempt: Callable[[float], Awaitable[Any]],
+        seconds: float,
+        limit: AttemptLimit,
+    ) -> Any:
+        """Wait until there is room, and return `await attempt(seconds_left)`.
+
+        Raises:
+            OverloadedError, TimedOutError: definite, unless `attempt` has raised it.
+        """
+        clock = asyncio.get_running_loop().time
+        began = clock()
+        self._set_bounds(window, began)
+        if not window.enter(SIZE_BYTES_MIN, began):
+            seconds = await window.wait_while_moving(SIZE_BYTES_MIN, seconds, limit)
+            began = clock()
+        limit.on_progress = (*limit.on_progress, window.note_progress)
+        try:
+            answer = await attempt(seconds)
+        except BaseException as error:
+            self._silences.note(error, clock())
+            self._set_bounds(window, clock())
+            window.fail(SIZE_BYTES_MIN, clock(), error)
+            raise
+        window.finish(SIZE_BYTES_MIN, began, clock())
+        return answer
+
+    def _set_bounds(self, window: AdmissionQueue, now: float) -> None:
+        """Each attempt counts the same, because the size of its answer is not known."""
+        most_count = CONNECTIONS_MAX + len(self._streams)
+        first_count: float = most_count
+        least_count = most_count
+        if window is self._queries or window is self._stale_queries:
+            first_count = FIRST_WINDOW_BYTES / max(self._answer_size.size_bytes, SIZE_BYTES_MIN)
+            least_count = 0
+        if now < self._silences.cautious_until and window is not self.requests:
+            first_count = min(first_count, _CAUTIOUS_COUNT)
+            least_count = 0
+        window.first_window_bytes = first_count * SIZE_BYTES_MIN
+        window.window_bytes_min = least_count * SIZE_BYTES_MIN
+        window.window_bytes_max = most_count * SIZE_BYTES_MIN

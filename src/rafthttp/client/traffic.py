@@ -1,0 +1,156 @@
+"""`Traffic`: decides when an attempt of a client's call may use the link to its member.
+
+It has the windows of each member (`member_load.py`), and what the client knows of its link
+(`full_link.py`). It makes no attempt itself, and chooses no member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from rafthttp.client.attempts import (
+    DIRECT_BYTES_MAX,
+    AnswerTooLargeError,
+    Rounds,
+)
+from rafthttp.client.full_link import FullLink, FullLinkError, LateRequestError
+from rafthttp.client.invocation import Sendable
+from rafthttp.client.member_load import AnswerSize, MemberLoad, Silences
+from rafthttp.client.order import LOCAL
+from rafthttp.client.pool import Pool
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
+from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.types import ServerAddress
+
+_REFUSAL_SECONDS: Final = 1.0
+"""A full link's refusal takes this long, because callers that repeat at once would fill it, too."""
+
+_Send: TypeAlias = Callable[[float], Awaitable[Any]]
+"""Makes one attempt, with so many seconds."""
+
+
+class Traffic:
+    """The calls of one client. The coroutines run on its event loop, the other methods anywhere.
+
+    Args:
+        timeout: the usual seconds for a call.
+        pools: the streams to each member, and those to `LOCAL`.
+    """
+
+    def __init__(self, timeout: float, pools: Mapping[ServerAddress, Pool]) -> None:
+        self._pools = pools
+        self._answer_size = AnswerSize()
+        silences = Silences()
+        self._loads = {
+            address: MemberLoad(timeout, self._answer_size, silences, pool)
+            for address, pool in pools.items()
+        }
+        self._loads[LOCAL] = MemberLoad(timeout, self._answer_size, Silences())
+        self._uplink = FullLink(timeout)
+        self._downlink = FullLink(timeout)
+
+    def has_room(self, address: ServerAddress, call: Sendable) -> bool:
+        """Return whether a caller may make an attempt itself, past the member's window."""
+        if address != LOCAL and self._link_for(call).is_suspected(time.monotonic()):
+            return False
+        if not call.is_query:
+            return True  # `direct.py` has asked the admission
+        expected_bytes = self._pools[address].busy_count * self._answer_size.size_bytes
+        is_waiting = self._loads[address].window_for(call).waiting_bytes
+        return expected_bytes < DIRECT_BYTES_MAX and not is_waiting
+
+    def prepare(self, address: ServerAddress, call: Sendable, limit: AttemptLimit) -> None:
+        """Let an attempt outlast a backlog at its member, and report the size of its answer."""
+        limit.slow_answers = self._loads[address].slow_answers
+        if call.is_query:
+            limit.on_answer_size = self._answer_size.note
+        else:
+            limit.outlasts_backlog = True
+
+    async def send_request(
+        self, address: ServerAddress, send: _Send, seconds: float, rounds: Rounds
+    ) -> Any:
+        """Make an attempt of a request without a number, once the member has room for it."""
+        load = self._loads[address]
+        clock = asyncio.get_running_loop().time
+        limit = AttemptLimit(rounds.deadline - clock(), clock)
+        return await load.run(load.requests, send, seconds, limit)
+
+    async def send_call(
+        self,
+        address: ServerAddress,
+        call: Sendable,
+        send: _Send,
+        seconds: float,
+        rounds: Rounds,
+        limit: AttemptLimit,
+    ) -> Any:
+        """Make an attempt of a command or query, once the member and the link have room for it.
+
+        Raises:
+            OverloadedError: definite; the call cannot be served in time.
+            RaftError: as `send`.
+        """
+        self.prepare(address, call, limit)
+        load = self._loads[address]
+        window = load.window_for(call)
+        began = asyncio.get_running_loop().time()
+        if address != LOCAL:
+            send = partial(self._send_over_link, address, call, send, rounds, limit)
+        try:
+            return await load.run(window, send, seconds, limit)
+        except FullLinkError:
+            await asyncio.sleep(min(_REFUSAL_SECONDS, limit.call_seconds / 2))
+            raise
+        except asyncio.CancelledError:
+            rounds.was_moving = window.moved_at > began
+            raise
+
+    async def _send_over_link(
+        self,
+        address: ServerAddress,
+        call: Sendable,
+        send: _Send,
+        rounds: Rounds,
+        limit: AttemptLimit,
+        seconds: float,
+    ) -> Any:
+        link = self._link_for(call)
+        size_bytes_max = link.size_bytes_max(time.monotonic())
+        deadline = time.monotonic() + limit.call_seconds
+        if call.is_query:
+            limit.answer_bytes_max = size_bytes_max
+        elif size_bytes_max is not None and call.size_bytes > size_bytes_max:
+            raise link.refuse(deadline)
+        try:
+            answer = await send(seconds)
+        except AnswerTooLargeError:
+            raise link.refuse(deadline) from None
+        except ForwardError as error:
+            transfer = limit.transfer(is_answer=call.is_query)
+            if transfer is None or not limit.is_too_slow:
+                raise
+            is_last = limit.call_seconds < seconds or self._is_slow_everywhere(address, rounds)
+            now = time.monotonic()
+            if not (is_last or link.is_suspected(now)):  # the link to the next may be faster
+                raise ForwardError(str(transfer), outcome=error.outcome) from None
+            link.note_failed(transfer, now, deadline)
+            if call.is_query or Outcome.UNKNOWN not in (error.outcome, rounds.outcome):
+                raise FullLinkError.of(transfer) from None
+            raise LateRequestError.of(transfer) from None
+        if (transfer := limit.transfer(is_answer=call.is_query)) is not None:
+            link.note_ended(transfer, time.monotonic(), deadline)
+        return answer
+
+    def _is_slow_everywhere(self, address: ServerAddress, rounds: Rounds) -> bool:
+        """Note a slow link. Return whether the call has met only such links, and more than once."""
+        is_repeated = bool(rounds.slow_links)
+        rounds.slow_links.add(address)
+        return is_repeated and rounds.slow_links >= self._pools.keys() - {LOCAL}
+
+    def _link_for(self, call: Sendable) -> FullLink:
+        return self._downlink if call.is_query else self._uplink

@@ -1,0 +1,141 @@
+"""`HeldCommands`: lets a client's command keep its place here for longer than one attempt.
+
+A client leaves a member that is silent for 2 s. So a member that has not finished a command by then
+answers `HELD` with a ticket, and goes on. The client sends `Resume` with that ticket, which gets
+the result or `HELD` again. A command ends if its client goes, or does not ask again.
+
+This module only keeps the client informed. The admission and `MemberRequests.attempt` decide how
+long a command may take.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from typing import Final
+
+from rafthttp.http.incoming.calls import Caller, Respond
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
+from rafthttp.member.operations.client_format import HELD, SECONDS_MAX, UNKNOWN_TICKET, Resume
+from rafthttp.raft.support.tasks import start_task
+
+_log: Final = logging.getLogger("rafthttp.http")
+
+_FIRST_WAIT_SECONDS: Final = 0.5
+"""The first ticket comes before a client begins to check the member that has its large command."""
+
+_TICKET_SIZE_BYTES: Final = 16
+
+_RESUME_SECONDS_MIN: Final = 2.0
+"""A client has this long to ask again, or else twice the time that it has given its attempt."""
+
+
+class HeldCommands:
+    """The commands of one member's clients that may have to wait. End it with `close`."""
+
+    def __init__(self) -> None:
+        self._by_ticket: dict[bytes, _HeldCommand] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def answer(
+        self, respond: Respond, caller: Caller, seconds: float, seconds_left: float | None
+    ) -> None:
+        """Carry out a request whose attempt has `seconds`. Hold it if it has `seconds_left`."""
+        if seconds_left is None or not 0 < seconds_left <= SECONDS_MAX:
+            caller.answer_later(respond)
+            return
+        limit = AttemptLimit(seconds_left, asyncio.get_running_loop().time)
+        limit.outlasts_backlog = True
+        held = _HeldCommand(self._by_ticket, respond, limit, seconds, caller.on_gone)
+        self._tasks.add(held.task)
+        held.task.add_done_callback(self._tasks.discard)
+        held.attach(caller, min(seconds / 2, _FIRST_WAIT_SECONDS))
+
+    def resume(self, request: Resume, caller: Caller, seconds: float) -> None:
+        """Give a caller the answer to its command, or the ticket again."""
+        held = self._by_ticket.pop(request.ticket, None)
+        if held is None:
+            caller.answer(ForwardResponse(UNKNOWN_TICKET, b"it does not have the command any more"))
+            return
+        held.limit.shorten_call(request.seconds_left)
+        held.attach(caller, seconds / 2)
+
+    async def close(self) -> None:
+        """End the commands that are left. Call this after the server was shut down."""
+        for held in list(self._by_ticket.values()):
+            held.abandon()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+class _HeldCommand:
+    """One command. It has either a caller that waits, or an entry in `by_ticket`."""
+
+    def __init__(
+        self,
+        by_ticket: dict[bytes, _HeldCommand],
+        respond: Respond,
+        limit: AttemptLimit,
+        seconds: float,
+        on_gone: Callable[[], object] | None,
+    ) -> None:
+        self._on_gone = on_gone
+        self.limit = limit
+        self._by_ticket = by_ticket
+        self._resume_seconds = max(2 * seconds, _RESUME_SECONDS_MIN)
+        self._ticket = b""
+        self._caller: Caller | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._response: ForwardResponse | None = None
+        self.task = start_task(self._run(respond))
+
+    async def _run(self, respond: Respond) -> None:
+        response = ForwardResponse(500, b"the command has ended without an answer")
+        try:
+            with self.limit:
+                response = await respond()
+        except Exception:  # noqa: BLE001 - the top of a task; the outcome is unknown
+            _log.exception("a call of a client failed: internal error")
+        finally:
+            self._response = response
+            self._answer(response)
+
+    def attach(self, caller: Caller, seconds: float) -> None:
+        """Answer a caller once the command has ended, or else with the ticket after `seconds`."""
+        self._caller = caller
+        if self._response is not None:
+            self._answer(self._response)
+            return
+        caller.on_gone = self.abandon
+        self._cancel_timer()
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._give_ticket)
+
+    def abandon(self) -> None:
+        """Withdraw the command unless it has been sent on, because nobody wants its answer."""
+        self._caller = None
+        self._cancel_timer()
+        self._by_ticket.pop(self._ticket, None)
+        self.task.cancel()
+        if self._on_gone is not None:  # the task may not have begun
+            self._on_gone()
+
+    def _give_ticket(self) -> None:
+        self._ticket = self._ticket or os.urandom(_TICKET_SIZE_BYTES)
+        self._by_ticket[self._ticket] = self
+        self._answer(ForwardResponse(HELD, self._ticket))
+        self._timer = asyncio.get_running_loop().call_later(self._resume_seconds, self.abandon)
+
+    def _answer(self, response: ForwardResponse) -> None:
+        if (caller := self._caller) is not None:
+            self._caller = None
+            self._cancel_timer()
+            caller.answer(response)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

@@ -105,8 +105,8 @@ class VirtualTransport(asyncio.Transport):
         self._low = self._high // 4 if low is None else low
 
     def get_write_buffer_size(self) -> int:
-        """See `asyncio.Transport`."""
-        return self._outgoing_bytes
+        """Count what waits for a shared link, too, because Linux reports that as not sent."""
+        return self._outgoing_bytes + self._unsent_bytes
 
     def can_write_eof(self) -> bool:
         """Return False: no code under test closes only one direction."""

@@ -150,7 +150,7 @@ def test_the_plans_have_each_kind_alone_and_mixes():
 def test_no_drawn_plan_is_too_fast_to_simulate_or_too_slow_for_a_lone_call():
     for plan in PLANS:
         for demand in find_demands(plan).values():
-            assert demand.best_rate < 200, plan
+            assert demand.best_rate < 300, plan
             assert demand.lone_seconds < 2, plan
 
 

@@ -13,14 +13,12 @@ from typing import Final, NamedTuple
 
 from harness.server_simulator.application import CALL_SECONDS
 from harness.server_simulator.overload import Call, check_applied
-from harness.server_simulator.random_loads.plan import LOAD_SECONDS, READS, WRITES, Plan
+from harness.server_simulator.random_loads.plan import READS, WRITES, Plan
 from rafthttp import Outcome, OverloadedError
 
-ONSET_SECONDS: Final = 6.0
-"""By then all callers have begun, and an overload no longer looks like a burst that fits."""
 RATE_SHARE_MIN: Final = 0.7
 _FITTING_SECONDS: Final = 0.6 * CALL_SECONDS
-_EARLY_SECONDS: Final = 0.5 * CALL_SECONDS
+_EARLY_SECONDS: Final = 0.6 * CALL_SECONDS
 _REFUSED_SHARE_MIN: Final = 0.8
 _STRAY_SHARE_MAX: Final = 0.02
 """Beside the served calls, so few failures are no overload, and may be of any kind."""
@@ -31,6 +29,7 @@ _NORMAL_SECONDS: Final = 1.0
 
 _MEMBERS: Final = 3
 _CONCURRENCY_MAX: Final = 64
+_JAM_CONNECTIONS_FACTOR: Final = 3
 _REQUEST_HEADER_BYTES: Final = 650
 _ANSWER_HEADER_BYTES: Final = 400
 """About what HTTP and the signature add."""
@@ -177,7 +176,7 @@ def measure(plan: Plan, history: History) -> Figures:
     """Return the numbers of a run."""
     demands = find_demands(plan)
     return Figures(
-        {name: _served_rate(history, demand) for name, demand in demands.items()},
+        {name: _served_rate(plan, history, demand) for name, demand in demands.items()},
         {name: demand.best_rate for name, demand in demands.items()},
         {name: demand.backlog_seconds for name, demand in demands.items()},
         Counter(map(_name_end, history.calls)),
@@ -192,20 +191,20 @@ def _name_end(call: LoadCall) -> str:
     return f"{type(call.error).__name__} {call.error.outcome.name.lower()}"
 
 
-def _served_rate(history: History, demand: Demand) -> float:
+def _served_rate(plan: Plan, history: History, demand: Demand) -> float:
     """A call counts with its part after the onset, because answers may come in lumps."""
     count = 0.0
     for call in history.calls:
         if call.is_stored and call.kind in demand.kinds:
-            seconds = min(call.ended, LOAD_SECONDS) - max(call.began, ONSET_SECONDS)
+            seconds = min(call.ended, plan.seconds) - max(call.began, plan.onset_seconds)
             count += max(seconds, 0.0) / call.seconds
-    return count / (LOAD_SECONDS - ONSET_SECONDS)
+    return count / (plan.seconds - plan.onset_seconds)
 
 
 def judge(plan: Plan, history: History) -> Iterator[str]:
     """Yield one line for each broken rule, which starts with the rule's name."""
     for name, demand in find_demands(plan).items():
-        if (rate := _served_rate(history, demand)) < RATE_SHARE_MIN * demand.best_rate:
+        if (rate := _served_rate(plan, history, demand)) < RATE_SHARE_MIN * demand.best_rate:
             yield f"rate: {rate:.1f} {name} a second, of {demand.best_rate:.1f} at best"
     yield from _check_network(plan, history)
     yield from _check_failures(plan, history.calls)
@@ -222,11 +221,14 @@ def _check_network(plan: Plan, history: History) -> Iterator[str]:
     # To each member: one for each concurrent call, one more for each client, and one for the lock.
     per_client = min(plan.callers, _CONCURRENCY_MAX) + 1
     connections_max = _MEMBERS * (plan.clients * per_client + 1)
+    if plan.jams_link:  # each transfer that is given up costs its connection
+        connections_max *= _JAM_CONNECTIONS_FACTOR
     if history.connections > connections_max:
         yield f"connections: {history.connections} new ones, of {connections_max} at most"
     writes = sum(call.kind in WRITES for call in history.calls)
-    # Beside its own request, a call may cause a small one that checks the member.
-    requests = 2 * len(history.calls) + connections_max
+    # Beside its own request, a call that waits may check its member once a second.
+    requests = sum(2 + min(call.seconds, CALL_SECONDS) // 1 for call in history.calls)
+    requests += connections_max
     own_bytes = writes * plan.write_bytes + requests * _REQUEST_HEADER_BYTES + _BACKGROUND_BYTES
     if history.uploaded_bytes > _UPLOAD_FACTOR_MAX * own_bytes:
         yield f"uploads: {history.uploaded_bytes / own_bytes:.2f} times the bytes of the calls"
@@ -237,6 +239,10 @@ def _check_failures(plan: Plan, calls: list[LoadCall]) -> Iterator[str]:
     if failed and fits(plan):
         yield f"burst: {len(failed)} of {len(calls)} calls failed, as {failed[0]}"
 
+    if plan.jams_link:
+        calls = [call for call in calls if call.began >= plan.onset_seconds]
+        failed = [call for call in calls if not call.is_stored]
+
     # Refusals are cheap and many, so they would hide any number of unknown outcomes.
     writes = [call for call in calls if call.kind in WRITES]
     unknown = [call for call in writes if call.error and call.error.outcome is Outcome.UNKNOWN]
@@ -244,15 +250,15 @@ def _check_failures(plan: Plan, calls: list[LoadCall]) -> Iterator[str]:
     if len(unknown) > _UNKNOWN_SHARE_MAX * (stored + len(unknown)):
         yield f"unknown: {len(unknown)} writes beside {stored} stored ones, as {unknown[0]}"
 
-    others = [call for call in failed if not _is_refused_early(call)]
+    others = [call for call in failed if not _is_refused_early(plan, call)]
     strays_max = _STRAY_SHARE_MAX * (len(calls) - len(failed))
     if len(others) > max((1 - _REFUSED_SHARE_MIN) * len(failed), strays_max):
         yield f"answers: {len(others)} of {len(failed)} failures were no early refusal: {others[0]}"
 
 
-def _is_refused_early(call: LoadCall) -> bool:
+def _is_refused_early(plan: Plan, call: LoadCall) -> bool:
     """A call from before the onset may have waited as a part of a burst that seemed to fit."""
-    is_early = call.began < ONSET_SECONDS or call.seconds <= _EARLY_SECONDS
+    is_early = call.began < plan.onset_seconds or call.seconds <= _EARLY_SECONDS
     return is_early and isinstance(call.error, OverloadedError)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from dataclasses import dataclass
 from typing import Final
@@ -14,16 +15,16 @@ FAST: Final = 1 << 30
 READS: Final = ("query", "get")
 WRITES: Final = ("command", "set", "enqueue")
 
-LOAD_SECONDS: Final = 22.0
-"""Callers begin calls for this long. Two timeouts fit, so a call may fail twice."""
-
 _SIZES_BYTES: Final = (KIB, 4 * KIB, 16 * KIB, 32 * KIB, 64 * KIB, 128 * KIB, 256 * KIB)
-_SPEED_MIN: Final = 64 * KIB
+_MIXED_READ_BYTES_MIN: Final = 16 * KIB
+_SPEED_MIN: Final = 128 * KIB
+"""1 Mbit/s, for which the first window of commands is made."""
 _SPEED_MAX: Final = 2 * MIB
 _CALLERS_MAX: Final = 600
 """Of all clients together. This limit, and the next two, keep a seed cheap."""
 _CALLS_A_SECOND: Final = (4, 4, 8, 16, 32)
 _ERRORS_A_SECOND_MAX: Final = 200
+_JAM_SECONDS: Final = 8.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +59,29 @@ class Plan:
     pause_seconds: float = 1.0
     has_same_order: bool = True
 
+    @property
+    def jams_link(self) -> bool:
+        """Whether a link is too slow even if each client has only two calls under way.
+
+        The clients know nothing of each other. So they find that out only by failed transfers.
+        """
+        clients = math.ceil(self.clients / self.client_hosts)
+        for kinds, size_bytes in [(READS, self.read_bytes), (WRITES, self.write_bytes)]:
+            calls = min(2 * clients, max(self.count_callers(kinds)))
+            if calls * size_bytes / self.client_link > _JAM_SECONDS:
+                return True
+        return False
+
+    @property
+    def seconds(self) -> float:
+        """Callers begin calls for this long. After the onset, a call may still time out."""
+        return 70.0 if self.jams_link else 22.0
+
+    @property
+    def onset_seconds(self) -> float:
+        """By then all callers have begun, and an overload no longer looks like a burst."""
+        return 30.0 if self.jams_link else 6.0
+
     def kind_of(self, client: int, caller: int) -> str:
         """Return the kind of all calls of one caller."""
         return self.kinds[(client * self.callers + caller) % len(self.kinds)]
@@ -91,6 +115,8 @@ def draw_plan(seed: int) -> Plan:
     has_writes = any(kind in WRITES for kind in kinds)
     client_hosts = rng.choice((1, min(clients, 3)))
     read_bytes = rng.choice(_SIZES_BYTES)
+    if has_writes:  # the requests of many small reads would take the link from the writes
+        read_bytes = max(read_bytes, _MIXED_READ_BYTES_MIN)
     write_bytes = rng.choice(_SIZES_BYTES)
     speeds = {}
     if has_reads:

@@ -13,7 +13,7 @@ from harness.server_simulator.application import CALL_SECONDS, DefaultHosts, Hos
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.overload import Numbers
 from harness.server_simulator.random_loads.oracle import History, LoadCall
-from harness.server_simulator.random_loads.plan import FAST, LOAD_SECONDS, Plan
+from harness.server_simulator.random_loads.plan import FAST, Plan
 from harness.server_simulator.shared_link import SharedLink
 from rafthttp import Node, RaftError, query
 from rafthttp.client.feature_call import SendableUse
@@ -29,7 +29,8 @@ from rafthttp.features.queues import calls
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience
 
-_TTL_SECONDS: Final = 4.0
+_TTL_SECONDS: Final = 10.0
+"""The default of a lock."""
 _QUEUES: Final = 8
 """Nothing takes the messages, and one queue would become full."""
 _LATER_CLIENTS_MAX: Final = 3
@@ -190,7 +191,7 @@ class LoadRun:
                 kind = plan.kind_of(number, caller)
                 work = self._keep_calling(client, kind, len(callers) * step_seconds, history.calls)
                 callers.append(self._spawn(client, work))
-        await asyncio.sleep(LOAD_SECONDS + CALL_SECONDS)
+        await asyncio.sleep(plan.seconds + CALL_SECONDS)
         history.connections = self._count_connections() - connections
         history.uploaded_bytes = self._count_uploaded_bytes() - uploaded_bytes
         return callers
@@ -199,7 +200,7 @@ class LoadRun:
         self, client: _Client, kind: str, delay_seconds: float, noted: list[LoadCall]
     ) -> None:
         await asyncio.sleep(delay_seconds)
-        while self._loop.now - self._began < LOAD_SECONDS:
+        while self._loop.now - self._began < self._plan.seconds:
             if not await self._call(client, kind, noted):
                 await asyncio.sleep(self._plan.pause_seconds)
 

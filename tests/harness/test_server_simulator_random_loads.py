@@ -1,10 +1,11 @@
-"""The plans, the shared links and the oracle of the random loads."""
+"""Clients keep working under random loads, and the plans, links and oracle that show it."""
 
 import asyncio
 from dataclasses import replace
 
 import pytest
 
+from harness.invariants import InvariantError
 from harness.server_simulator.loop import virtual_loop
 from harness.server_simulator.random_loads import simulate_random_loads
 from harness.server_simulator.random_loads.oracle import (
@@ -27,6 +28,9 @@ from harness.server_simulator.random_loads.plan import (
 )
 from harness.server_simulator.shared_link import SharedLink
 from rafthttp import Outcome, OverloadedError, TimedOutError
+from rafthttp.client.full_link import FullLink
+from rafthttp.client.traffic import Traffic
+from rafthttp.http.outgoing.greetings import GreetingClient
 
 pytestmark = pytest.mark.interpreted
 
@@ -172,3 +176,61 @@ def test_connections_share_a_link_and_a_small_request_passes_a_large_one():
     finally:
         loop.close()
     assert seconds == pytest.approx({"first": 2, "second": 2, "small": 0}, abs=0.02)
+
+
+def tier_of(seed):
+    if seed < 3:
+        return pytest.mark.slow
+    return pytest.mark.wide if seed < 30 else pytest.mark.soak
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=tier_of(seed)) for seed in range(300)])
+def test_the_cluster_keeps_serving_under_a_random_load(seed):
+    assert simulate_random_loads(seed).ends["served"]
+
+
+@pytest.mark.slow
+def test_many_readers_of_one_client_are_served_or_refused():
+    figures = simulate_random_loads(1, MANY_READERS)
+    assert set(figures.ends) == {"served", "OverloadedError definite"}
+    assert figures.rates == pytest.approx(figures.best_rates, rel=0.1)
+
+
+@pytest.mark.slow
+def test_the_writes_of_many_clients_wait_their_turn_on_their_first_connections():
+    figures = simulate_random_loads(1, MANY_WRITERS)
+    assert set(figures.ends) == {"served"}
+    assert figures.connections < MANY_WRITERS.clients
+
+
+def broken_in_simulation(plan):
+    with pytest.raises(InvariantError) as caught:
+        simulate_random_loads(1, plan)
+    return {line.partition(":")[0] for line in str(caught.value).splitlines()}
+
+
+@pytest.mark.wide
+@pytest.mark.mutant
+def test_a_client_that_takes_its_own_queue_for_silence_is_found(monkeypatch):
+    def send_at_once(_traffic, _address, _call, send, seconds, _rounds, _limit):
+        return send(seconds)
+
+    monkeypatch.setattr(Traffic, "send_call", send_at_once)
+    monkeypatch.setattr(GreetingClient, "_limits_connections", True)
+    assert broken_in_simulation(MANY_READERS) >= {"rate", "connections", "answers"}
+
+
+@pytest.mark.wide
+@pytest.mark.mutant
+def test_a_write_that_loses_its_place_is_found(monkeypatch):
+    monkeypatch.setattr(Traffic, "prepare", lambda *_: None)
+    assert broken_in_simulation(MANY_WRITERS) >= {"connections", "uploads"}
+
+
+@pytest.mark.wide
+@pytest.mark.mutant
+def test_clients_that_never_pause_on_a_full_link_are_found(monkeypatch):
+    plan = Plan(40, 1, ("get",), read_bytes=128 * KIB, client_link=256 * KIB)
+    assert simulate_random_loads(1, plan).ends["OverloadedError definite"]
+    monkeypatch.setattr(FullLink, "size_bytes_max", lambda *_: None)
+    assert "rate" in broken_in_simulation(plan)

@@ -229,7 +229,9 @@ class Rounds(Attempts):
 
     def note_failure(self, address: ServerAddress, error: RaftError, now: float) -> None:
         """Remember why a member has failed. Raise its error if no other member can do better."""
-        if not self.may_repeat(error) or isinstance(error, LateRequestError):
+        if isinstance(error, LateRequestError):
+            raise TimedOutError(str(error), outcome=Outcome.UNKNOWN)
+        if not self.may_repeat(error):
             raise self.final(error)
         if isinstance(error, VersionError):
             self._refusal = error

@@ -23,7 +23,7 @@ from rafthttp.client.member_load import AnswerSize, MemberLoad, Silences
 from rafthttp.client.order import LOCAL
 from rafthttp.client.pool import Pool
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
-from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.errors import ForwardError, Outcome, OverloadedError
 from rafthttp.raft.types import ServerAddress
 
 _REFUSAL_SECONDS: Final = 1.0
@@ -103,9 +103,9 @@ class Traffic:
             send = partial(self._send_over_link, address, call, send, rounds, limit)
         try:
             return await load.run(window, send, seconds, limit)
-        except FullLinkError:
+        except FullLinkError as error:
             await asyncio.sleep(min(_REFUSAL_SECONDS, limit.call_seconds / 2))
-            raise
+            raise OverloadedError(str(error)) from None
         except asyncio.CancelledError:
             rounds.was_moving = window.moved_at > began
             raise

@@ -11,6 +11,7 @@ import pytest
 from harness.processes import preloads
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
+    FIRST_WITH_PAUSES,
     FIRST_WITH_QUEUES,
     FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
@@ -63,6 +64,15 @@ def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp
                 cluster.wait_for_upgrade()
             for client in (release, today):
                 client.run(cluster.environment(client, member), "cache_client", next(runs))
+
+
+def test_busy_clients_and_members_with_and_without_tickets_work_together(today, tmp_path):
+    release = build(FIRST_WITH_PAUSES)
+    with TypedCluster(tmp_path, 1) as cluster:
+        (member,) = cluster.members
+        for server, client in ((release, today), (today, release)):
+            cluster.start(server)
+            client.run(cluster.environment(client, member), "waiting_client", client.name)
 
 
 def test_the_commands_of_each_version_work_with_members_of_the_other(release, today, tmp_path):

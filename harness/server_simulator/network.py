@@ -135,6 +135,10 @@ class VirtualTransport(asyncio.Transport):
         """See `asyncio.Transport`."""
         self._force(None)
 
+    def drop_unsent(self) -> None:
+        """Do what `abort` does for a socket that does not linger."""
+        self._discard_unsent()
+
     # -- callbacks of the process
 
     def _soon(self, callback: Callable[..., None], *args: object) -> None:

@@ -22,6 +22,7 @@ from harness.runs import failed_runs
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits
+from harness.server_simulator.network import VirtualTransport
 from rafthttp.http.descriptors import accepting, listening_socket
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
@@ -31,6 +32,7 @@ from rafthttp.member.membership import member as membership
 from rafthttp.raft.runtime import claims, threads
 from rafthttp.raft.runtime.commands import applier
 from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.transport import socket_stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 SECRET: Final = "0" * 32
@@ -71,6 +73,7 @@ def deterministic(
     7. The members' secret, which is the same in every run; and the directory for temporary files,
        where a repair keeps its backup.
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
+    9. The socket option that drops unsent bytes.
     """
     failed_runs.begin(call)
     state = random.getstate()
@@ -96,6 +99,9 @@ def deterministic(
         patch(mock.patch.object(accepting, "_client_streams", set[object]()))
         stack.callback(claims._claims.clear)
         patch(mock.patch.object(listening_socket, "_descriptors", list[int]))
+        patch(
+            mock.patch.object(socket_stream, "drop_unsent_at_close", VirtualTransport.drop_unsent)
+        )
         patch(mock.patch.object(membership, "EMPTY_SECONDS", 0.3))
         patch(mock.patch.object(find_cluster, "PAUSE_SECONDS", 0.025))
         patch(mock.patch.object(find_cluster, "ANSWER_SECONDS", 0.2))

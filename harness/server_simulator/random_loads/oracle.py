@@ -23,11 +23,15 @@ _REFUSED_SHARE_MIN: Final = 0.8
 _STRAY_SHARE_MAX: Final = 0.02
 """Beside the served calls, so few failures are no overload, and may be of any kind."""
 _UNKNOWN_SHARE_MAX: Final = 0.05
+_JAM_UNKNOWN_SHARE_MAX: Final = 0.6
+"""A signed request that is given up may still arrive, and only such failures show a full link."""
 _UPLOAD_FACTOR_MAX: Final = 1.25
 _NORMAL_SECONDS: Final = 1.0
 """After the load, a call may take so much longer than its bytes need."""
 
 _MEMBERS: Final = 3
+_FOLLOWERS_WAIT_FACTOR: Final = 4 / 3
+"""The followers have two thirds of the clients, and may get only half of the cluster's rate."""
 _CONCURRENCY_MAX: Final = 64
 _JAM_CONNECTIONS_FACTOR: Final = 3
 _REQUEST_HEADER_BYTES: Final = 650
@@ -131,7 +135,10 @@ def _demand(
     rate = sum(min(count / lone_seconds, 1 / link_seconds) for count in counts)
     if cluster_seconds:
         rate = min(rate, 1 / cluster_seconds)
-    backlog_seconds = max(max(counts) * link_seconds, sum(counts) * cluster_seconds, lone_seconds)
+    storing_seconds = sum(counts) * cluster_seconds
+    if plan.clients > 1 and not plan.has_same_order:
+        storing_seconds *= _FOLLOWERS_WAIT_FACTOR
+    backlog_seconds = max(max(counts) * link_seconds, storing_seconds, lone_seconds)
     return Demand(kinds, sum(counts), lone_seconds, rate, backlog_seconds)
 
 
@@ -247,7 +254,10 @@ def _check_failures(plan: Plan, calls: list[LoadCall]) -> Iterator[str]:
     writes = [call for call in calls if call.kind in WRITES]
     unknown = [call for call in writes if call.error and call.error.outcome is Outcome.UNKNOWN]
     stored = sum(call.is_stored for call in writes)
-    if len(unknown) > _UNKNOWN_SHARE_MAX * (stored + len(unknown)):
+    unknown_share_max = _JAM_UNKNOWN_SHARE_MAX if plan.jams_link else _UNKNOWN_SHARE_MAX
+    # A client learns only from its first late write how long writes take.
+    first_ones = min(sum(call.began < plan.onset_seconds for call in unknown), plan.clients)
+    if len(unknown) - first_ones > unknown_share_max * (stored + len(unknown)):
         yield f"unknown: {len(unknown)} writes beside {stored} stored ones, as {unknown[0]}"
 
     others = [call for call in failed if not _is_refused_early(plan, call)]

@@ -24,7 +24,8 @@ _CALLERS_MAX: Final = 600
 """Of all clients together. This limit, and the next two, keep a seed cheap."""
 _CALLS_A_SECOND: Final = (4, 4, 8, 16, 32)
 _ERRORS_A_SECOND_MAX: Final = 200
-_JAM_SECONDS: Final = 8.0
+_JAM_SECONDS: Final = 5.0
+"""Half of a timeout. A call that has waited in its client has no more than that left."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,14 +62,15 @@ class Plan:
 
     @property
     def jams_link(self) -> bool:
-        """Whether a link is too slow even if each client has only two calls under way.
+        """Whether a link is too slow even if each client has only two calls, or 64 KiB, under way.
 
         The clients know nothing of each other. So they find that out only by failed transfers.
         """
         clients = math.ceil(self.clients / self.client_hosts)
         for kinds, size_bytes in [(READS, self.read_bytes), (WRITES, self.write_bytes)]:
-            calls = min(2 * clients, max(self.count_callers(kinds)))
-            if calls * size_bytes / self.client_link > _JAM_SECONDS:
+            least_bytes = clients * max(2 * size_bytes, 64 * KIB)
+            wanted_bytes = max(self.count_callers(kinds)) * size_bytes
+            if min(least_bytes, wanted_bytes) / self.client_link > _JAM_SECONDS:
                 return True
         return False
 

@@ -22,7 +22,7 @@ from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support import green_threads
-from rafthttp.raft.transport.socket_stream import acknowledged_bytes
+from rafthttp.raft.transport.socket_stream import NO_LINGER, acknowledged_bytes
 
 if TYPE_CHECKING:
     from rafthttp.http.streams.framing import Framing
@@ -148,7 +148,7 @@ class CallConnection:
             if (answer := self._read_answer(limit)) is not None:
                 return answer
             seconds_left = limit.seconds_to_wait()
-        raise self._note_silence(seconds)
+        raise self._note_silence(seconds, limit)
 
     async def call_on_loop(
         self, data: bytes, seconds: float, limit: AttemptLimit | None = None
@@ -171,7 +171,7 @@ class CallConnection:
             if (answer := self._read_answer(limit)) is not None:
                 return answer
             seconds_left = limit.seconds_to_wait()
-        raise self._note_silence(seconds)
+        raise self._note_silence(seconds, limit)
 
     def _begin_call(self, data: bytes, seconds: float, limit: AttemptLimit) -> float:
         """Take a call to send, and return how long to wait at first."""
@@ -260,7 +260,10 @@ class CallConnection:
         self.is_cut = True
         return ForwardError(text, outcome=self._outcome)
 
-    def _note_silence(self, seconds: float) -> ForwardError:
+    def _note_silence(self, seconds: float, limit: AttemptLimit) -> ForwardError:
+        if limit.is_sending:
+            with suppress(OSError):  # it has been closed meanwhile
+                self._socket.setsockopt(*NO_LINGER)
         error = self._note_cut(f"no answer within {seconds:.3g} s")
         error.__cause__ = TimeoutError()
         return error

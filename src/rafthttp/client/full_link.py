@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Final
 
 from rafthttp.http.outgoing.attempt_limit import SlowTransfer
@@ -20,8 +22,14 @@ from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 _SIMILAR_SHARE: Final = 0.5
 """A transfer is similar if it has more than this part of the bytes."""
 
+_PAUSE_FACTOR: Final = 4
+"""A pause lasts up to so many times the slow transfer, which lasts about as long as the link needs
+for all clients. So a third of them then use the link."""
+
 _PAUSE_SECONDS_MAX: Final = 30.0
 """A pause also ends once it has refused no call for a timeout."""
+
+_FRESH_SHARE: Final = 0.8
 
 _SUSPECTED_SECONDS: Final = 60.0
 
@@ -52,6 +60,7 @@ class FullLink:
 
     def __init__(self, timeout: float) -> None:
         self._timeout = timeout
+        self._is_sending = False
         self._transfer: SlowTransfer | None = None
         self._paused_until = -math.inf
         self._suspected_until = -math.inf
@@ -68,25 +77,44 @@ class FullLink:
             return None
         return int(_SIMILAR_SHARE * self._transfer.size_bytes)
 
-    def note_failed(self, transfer: SlowTransfer, now: float, deadline: float) -> None:
-        """Note that a call with this deadline ends because its transfer was too slow."""
-        if transfer.seconds > self._timeout:  # or else the call has only come late
-            self._suspected_until = now + _SUSPECTED_SECONDS
-        self.note_ended(transfer, now, deadline)
+    @contextmanager
+    def sending(self, size_bytes: int, now: float, deadline: float) -> Generator[None]:
+        """Count a command with this deadline as under way, or raise `FullLinkError`.
 
-    def note_ended(self, transfer: SlowTransfer, now: float, deadline: float) -> None:
-        """Note how long the transfer of a call with this deadline has taken, or would have."""
-        if transfer.seconds <= self._timeout / 2 or not self.is_suspected(now):
+        A command that is too slow gets an unknown outcome. So on a suspected link, similar ones go
+        one at a time, and only with most of their timeout left.
+        """
+        transfer = self._transfer if self.is_suspected(now) else None
+        if transfer is None or size_bytes <= _SIMILAR_SHARE * transfer.size_bytes:
+            yield
+            return
+        is_late = deadline - now < _FRESH_SHARE * self._timeout
+        if is_late or self._is_sending or self.size_bytes_max(now) is not None:
+            raise self.refuse(deadline)
+        self._is_sending = True
+        try:
+            yield
+        finally:
+            self._is_sending = False
+
+    def note_failed(self, transfer: SlowTransfer, now: float) -> None:
+        """Note that a call ends because its transfer was too slow. `note_ended` must follow."""
+        if transfer.seconds > self._timeout / 2:  # or else the call has only come late
+            self._suspected_until = now + _SUSPECTED_SECONDS
+
+    def note_ended(self, transfer: SlowTransfer, began: float, now: float, deadline: float) -> None:
+        """Note the end of an attempt with this transfer, for a call with this deadline."""
+        seconds = max(transfer.seconds, now - began)
+        if seconds <= self._timeout / 2 or not self.is_suspected(now):
             return
         if self.size_bytes_max(now) is None:
             self._transfer = transfer
-            # The time of one transfer is about that which the link needs for all that share it.
-            pause_max = min(2 * transfer.seconds, _PAUSE_SECONDS_MAX)
+            pause_max = min(_PAUSE_FACTOR * seconds, _PAUSE_SECONDS_MAX)
             self._paused_until = now + random.uniform(0, pause_max)  # noqa: S311 - jitter
         self._loaded_until = max(self._loaded_until, deadline)
 
     def refuse(self, deadline: float) -> FullLinkError:
-        """Return the error of a call with this deadline that exceeds `size_bytes_max`."""
+        """Return the error of a call with this deadline that the link must not carry now."""
         assert self._transfer is not None, "there is a limit"
         self._loaded_until = max(self._loaded_until, deadline)
         return FullLinkError.of(self._transfer)

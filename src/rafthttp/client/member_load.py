@@ -42,8 +42,11 @@ _FIRST_ANSWER_BYTES: Final = 32 << 10
 
 _NEWEST_SHARE: Final = 0.25
 
+_FIRST_COUNT: Final = 16
+"""So many attempts begin at once. Even small ones would else fill a link that clients share."""
+
 _CAUTIOUS_SECONDS: Final = 10.0
-_CAUTIOUS_COUNT: Final = 2
+CAUTIOUS_COUNT: Final = 2
 
 
 class AnswerSize:
@@ -69,10 +72,9 @@ class Silences:
     def __init__(self) -> None:
         self.cautious_until = -math.inf
 
-    def note(self, error: BaseException, now: float) -> None:
-        """Note the error of an attempt."""
-        if isinstance(error, ForwardError) and is_caused_by(error, TimeoutError):
-            self.cautious_until = now + _CAUTIOUS_SECONDS
+    def note(self, now: float) -> None:
+        """Note that the time of an attempt has run out, at a time of the event loop's clock."""
+        self.cautious_until = now + _CAUTIOUS_SECONDS
 
 
 class MemberLoad:
@@ -97,8 +99,10 @@ class MemberLoad:
         self._commands = AdmissionQueue(timeout, _OTHERS)
         self._queries = AdmissionQueue(timeout, _QUERIES)
         self._stale_queries = AdmissionQueue(timeout, _QUERIES)
-        self._queries.overlaps = False
-        self._stale_queries.overlaps = False
+        self._commands.feeds_log = False
+        for window in (self._queries, self._stale_queries):
+            window.overlaps = False
+            window.feeds_log = False
         self._answer_size = answer_size
         self._silences = silences
         self._streams = streams
@@ -131,7 +135,10 @@ class MemberLoad:
         try:
             answer = await attempt(seconds)
         except BaseException as error:
-            self._silences.note(error, clock())
+            if limit.is_too_slow or (
+                isinstance(error, ForwardError) and is_caused_by(error, TimeoutError)
+            ):
+                self._silences.note(clock())
             self._set_bounds(window, clock())
             window.fail(SIZE_BYTES_MIN, clock(), error)
             raise
@@ -141,13 +148,15 @@ class MemberLoad:
     def _set_bounds(self, window: AdmissionQueue, now: float) -> None:
         """Each attempt counts the same, because the size of its answer is not known."""
         most_count = CONNECTIONS_MAX + len(self._streams)
-        first_count: float = most_count
-        least_count = most_count
+        first_count: float = _FIRST_COUNT
+        least_count = most_count if window is self.requests else _FIRST_COUNT
         if window is self._queries or window is self._stale_queries:
-            first_count = FIRST_WINDOW_BYTES / max(self._answer_size.size_bytes, SIZE_BYTES_MIN)
+            first_count = min(
+                first_count, FIRST_WINDOW_BYTES / max(self._answer_size.size_bytes, 1)
+            )
             least_count = 0
         if now < self._silences.cautious_until and window is not self.requests:
-            first_count = min(first_count, _CAUTIOUS_COUNT)
+            first_count = min(first_count, CAUTIOUS_COUNT)
             least_count = 0
         window.first_window_bytes = first_count * SIZE_BYTES_MIN
         window.window_bytes_min = least_count * SIZE_BYTES_MIN

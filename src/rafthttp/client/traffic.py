@@ -14,12 +14,13 @@ from typing import Any, Final, TypeAlias
 
 from rafthttp.client.attempts import (
     DIRECT_BYTES_MAX,
+    PACE,
     AnswerTooLargeError,
     Rounds,
 )
 from rafthttp.client.full_link import FullLink, FullLinkError, LateRequestError
 from rafthttp.client.invocation import Sendable
-from rafthttp.client.member_load import AnswerSize, MemberLoad, Silences
+from rafthttp.client.member_load import CAUTIOUS_COUNT, AnswerSize, MemberLoad, Silences
 from rafthttp.client.order import LOCAL
 from rafthttp.client.pool import Pool
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
@@ -120,31 +121,37 @@ class Traffic:
         seconds: float,
     ) -> Any:
         link = self._link_for(call)
-        size_bytes_max = link.size_bytes_max(time.monotonic())
-        deadline = time.monotonic() + limit.call_seconds
-        if call.is_query:
-            limit.answer_bytes_max = size_bytes_max
-        elif size_bytes_max is not None and call.size_bytes > size_bytes_max:
-            raise link.refuse(deadline)
+        began = time.monotonic()
+        deadline = began + limit.call_seconds
+        can_shrink = self._loads[address].window_for(call).under_way_count > CAUTIOUS_COUNT
         try:
-            answer = await send(seconds)
+            if call.is_query:
+                limit.answer_bytes_max = link.size_bytes_max(began)
+                return await send(seconds)
+            with link.sending(call.size_bytes, began, deadline):
+                return await send(seconds)
         except AnswerTooLargeError:
             raise link.refuse(deadline) from None
         except ForwardError as error:
             transfer = limit.transfer(is_answer=call.is_query)
-            if transfer is None or not limit.is_too_slow:
+            if transfer is None:
+                raise
+            if not limit.is_too_slow:
+                if limit.call_seconds < PACE.attempt_min:  # it has left the member too little time
+                    link.note_failed(transfer, time.monotonic())
                 raise
             is_last = limit.call_seconds < seconds or self._is_slow_everywhere(address, rounds)
             now = time.monotonic()
             if not (is_last or link.is_suspected(now)):  # the link to the next may be faster
                 raise ForwardError(str(transfer), outcome=error.outcome) from None
-            link.note_failed(transfer, now, deadline)
+            if not can_shrink:  # or else a smaller window may be enough
+                link.note_failed(transfer, now)
             if call.is_query or Outcome.UNKNOWN not in (error.outcome, rounds.outcome):
                 raise FullLinkError.of(transfer) from None
             raise LateRequestError.of(transfer) from None
-        if (transfer := limit.transfer(is_answer=call.is_query)) is not None:
-            link.note_ended(transfer, time.monotonic(), deadline)
-        return answer
+        finally:
+            if (transfer := limit.transfer(is_answer=call.is_query)) is not None:
+                link.note_ended(transfer, began, time.monotonic(), deadline)
 
     def _is_slow_everywhere(self, address: ServerAddress, rounds: Rounds) -> bool:
         """Note a slow link. Return whether the call has met only such links, and more than once."""

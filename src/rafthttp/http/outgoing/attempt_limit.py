@@ -103,6 +103,7 @@ class AttemptLimit:
     _progress_at = -math.inf
     _too_slow_at = -math.inf
     _seconds = 0.0
+    _count_sent: Callable[[], int] | None = None
     _slow_request: SlowTransfer | None = None
     _slow_answer: SlowTransfer | None = None
 
@@ -130,6 +131,11 @@ class AttemptLimit:
         """Whether bytes flow, but not fast enough to prolong the attempt."""
         return self._clock() - self._too_slow_at < self._seconds
 
+    @property
+    def is_sending(self) -> bool:
+        """Whether a part of a watched request has not arrived. It is wasted if this is given up."""
+        return self._count_sent is not None and self._count_sent() < self._request_bytes
+
     def transfer(self, *, is_answer: bool) -> SlowTransfer | None:
         """Return the answer or the request, if it has been slow enough to be watched."""
         return self._slow_answer if is_answer else self._slow_request
@@ -148,7 +154,7 @@ class AttemptLimit:
         self._began = self._clock()
         self._seconds = seconds
         self._request_bytes = request_bytes
-        self._count_sent: Callable[[], int] | None = None
+        self._count_sent = None
         self._first_received: _Sample | None = None
         self._is_watched = request_bytes >= _WATCHED_BYTES_MIN
         if not self._is_watched:

@@ -64,6 +64,8 @@ half of a short timeout. So long without an answer is an outage, and without a r
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
 
+_OVERLAPPING_COUNT: Final = 2
+
 _SLOW_SECONDS: Final = 0.4
 """If commands take longer, the next one may not finish within a client's attempt."""
 
@@ -122,6 +124,11 @@ class CommandAdmission:
         """Return the queue for commands of a size. Any thread may ask."""
         return self._queues[bisect(_QUEUE_LIMITS_BYTES, size)]
 
+    def set_feeds_log(self, *, feeds_log: bool) -> None:
+        """Set `AdmissionQueue.feeds_log` for all sizes."""
+        for queue in self._queues:
+            queue.feeds_log = feeds_log
+
     def is_busy(self, now: float) -> bool:
         """Return whether several commands are under way, or one has just been served slowly."""
         count = 0
@@ -179,6 +186,8 @@ class AdmissionQueue:
         window_bytes_max: the same.
         overlaps: whether two commands of any size fit, so that one is sent while the other is
             written. The owner may change it.
+        feeds_log: whether its commands go straight into the log, where each delays all others. If
+            not, more are under way, so that every link on their way is busy. The owner may set it.
         moved_at: when a command last had its answer, or made progress.
         slow_until: until then, a recent answer shows that commands are served, but slowly.
     """
@@ -191,12 +200,14 @@ class AdmissionQueue:
         self.window_bytes_min = 0.0
         self.window_bytes_max = math.inf
         self.overlaps = True
+        self.feeds_log = True
         self.moved_at = -math.inf
         self.slow_until = -math.inf
         self._wording = wording
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
         self._waiting = OrderedDict[_Turn, _Waiter]()
+        self._arrived_at = -math.inf
         self._served_at = -math.inf
         self._refused_at = -math.inf
         self._overload_patience = 0.0
@@ -228,6 +239,7 @@ class AdmissionQueue:
 
     def enter(self, size: int, now: float) -> bool:
         """Count a command as under way, and return True, if it need not wait."""
+        self._arrived_at = now
         under_way = self.under_way_bytes
         if not under_way:
             if now - self._served_at > _LATENCY_SECONDS_MAX:
@@ -369,6 +381,10 @@ class AdmissionQueue:
     def _end_sample(self, last_size: int, latency: float, now: float) -> None:
         self._latency = self._sample_byte_seconds / self._sample_bytes
         rate = self._measure_rate(last_size, now)
+        if not self.feeds_log and self.under_way_count < _OVERLAPPING_COUNT:
+            # The link may have become slower. At most one other command was ahead of this one.
+            own_latency = min(self._latency / _OVERLAPPING_COUNT, _LATENCY_SECONDS_MAX)
+            self._latency_min = max(self._latency_min, own_latency)
         has_queued = latency > min(
             _GROWTH * self._latency_min, self._latency_min + _SAMPLE_SECONDS / 2
         )
@@ -376,9 +392,12 @@ class AdmissionQueue:
         is_widest = self._window_bytes >= self.window_bytes_max
         self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
-        window = rate * (_SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
+        round_trips = 1 if has_queued and self.feeds_log else 2
+        window = rate * (_SAMPLE_SECONDS + self._latency_min * round_trips)
         window = self._limit_window(window, rate)
-        self._set_window(window if self._was_full else max(window, self.first_window_bytes))
+        if not self._was_full and self._latency < _LATENCY_SECONDS_MAX:  # the rate says little
+            window = max(window, self.first_window_bytes)
+        self._set_window(window)
         self._begin_sample(now)
         self._was_full = bool(self._waiting)
         if self._waiting:
@@ -393,14 +412,18 @@ class AdmissionQueue:
 
     def _has_room(self, size: int) -> bool:
         under_way = self.under_way_bytes
-        return under_way < self._window_bytes or under_way < (2 if self.overlaps else 1) * size
+        least_count = _OVERLAPPING_COUNT if self.overlaps else 1
+        return under_way < self._window_bytes or under_way < least_count * size
 
     def _give_turns(self, now: float) -> None:
         while self._waiting:
             turn, waiter = next(iter(self._waiting.items()))
             if not self._has_room(waiter.size):
                 return
-            if now > self._last_chance(waiter, waiter.deadline) and self.moved_at > waiter.since:
+            if (
+                now > self._last_chance(waiter, waiter.deadline, now)
+                and self.moved_at > waiter.since
+            ):
                 self._end_wait(turn, self._overloaded_error())
                 self._note_overload(waiter.patience, now)
                 continue
@@ -417,8 +440,13 @@ class AdmissionQueue:
     def _expire(self, patience: float, turn: _Turn) -> None:
         now = turn.get_loop().time()
         is_attempt = self._is_attempt(patience)
-        is_silent = self._is_silent(self._waiting[turn], now)
-        if (is_attempt or is_silent) and not self._is_overloaded(now):
+        waiter = self._waiting[turn]
+        is_silent = self._is_silent(waiter, now)
+        last_chance = waiter.deadline - _RESERVE_SECONDS_MIN
+        may_fit = not (is_attempt or is_silent) and now < last_chance - TIMER_ERROR_SECONDS
+        if may_fit and self._is_end_of_burst(waiter, waiter.deadline, now):
+            self._timeouts.add(turn, last_chance, partial(self._expire, patience))
+        elif (is_attempt or is_silent) and not self._is_overloaded(now):
             self._end_wait(turn, self._timed_out_error(patience))
         else:  # the rate has promised too much
             self._end_wait(turn, self._overloaded_error())
@@ -429,7 +457,7 @@ class AdmissionQueue:
         now = turn.get_loop().time()
         waiter = self._waiting[turn]
         silent_at = max(waiter.since, self.moved_at) + seconds
-        next_check = min(silent_at, self._last_chance(waiter, now + limit.call_seconds))
+        next_check = min(silent_at, self._last_chance(waiter, now + limit.call_seconds, now))
         if next_check > now + TIMER_ERROR_SECONDS:
             self._timeouts.add(turn, next_check, partial(self._check_progress, seconds, limit))
         elif next_check == silent_at or self.moved_at <= waiter.since:
@@ -442,10 +470,23 @@ class AdmissionQueue:
         # A client's call has spent a little of its timeout before it gets here.
         return patience < self._patience - _SAMPLE_SECONDS
 
-    def _last_chance(self, waiter: _Waiter, deadline: float) -> float:
+    def _last_chance(self, waiter: _Waiter, deadline: float, now: float) -> float:
         """Return when a command must be sent at the latest, to have its answer by a deadline."""
-        reserve = max(_RESERVE_LATENCIES * self._latency, _RESERVE_SECONDS_MIN)
+        reserve = _RESERVE_SECONDS_MIN
+        if not self._is_end_of_burst(waiter, deadline, now):
+            reserve = max(reserve, _RESERVE_LATENCIES * self._latency)
         return max(deadline - reserve, (waiter.since + deadline) / 2)
+
+    def _is_end_of_burst(self, waiter: _Waiter, deadline: float, now: float) -> bool:
+        """Return whether no more commands arrive, and those that are left may finish in time.
+
+        The last ones have less ahead of them, so the latency so far does not hold for them.
+        """
+        left_bytes = self.waiting_bytes + self.under_way_bytes / 2
+        has_ended = self._arrived_at < (waiter.since + now) / 2
+        return has_ended and left_bytes <= _RESERVE_LATENCIES * self._bytes_a_second * (
+            deadline - now
+        )
 
     def _is_silent(self, waiter: _Waiter, now: float) -> bool:
         return self.moved_at <= max(now - _LATENCY_SECONDS_MAX, waiter.since)

@@ -269,6 +269,7 @@ class MemberRequests(BaseRequests):
         """Wake up waiting requests whenever the leader changes. Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         async for leader in self._raft.leader_changes():
+            self.admission.set_feeds_log(feeds_log=self._raft.state is State.LEADER)
             if leader is not None:
                 self._leader_client.follow(leader)
                 if self._session_client is not None:

@@ -11,8 +11,8 @@ import socket
 import struct
 import sys
 from collections import deque
-from collections.abc import Callable
-from typing import Any, Final, cast
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeAlias, cast
 
 from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.raft.transport.protocols import StreamReceiver
@@ -56,7 +56,16 @@ _OPTIONS: Final = [
     if hasattr(socket, name)
 ]
 
-_NO_DELAY: Final[list[tuple[int, int, int]]] = [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)]
+_Option: TypeAlias = tuple[int, int, int | bytes]
+
+_NO_DELAY: Final[_Option] = (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+NO_LINGER: Final = (
+    socket.SOL_SOCKET,
+    socket.SO_LINGER,
+    struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0),
+)
+"""With this option, closing a socket resets its connection, and the system drops unsent bytes."""
 
 # What the methods of a closed socket raise; uvloop raises ValueError.
 _SOCKET_CLOSED: Final = (OSError, ValueError)
@@ -122,10 +131,15 @@ def send_at_once(transport: asyncio.BaseTransport) -> None:
 
     Without it, the second part of an answer waits up to 40 ms for an acknowledgement of the first.
     """
-    _set_options(transport, _NO_DELAY)
+    _set_options(transport, [_NO_DELAY])
 
 
-def _set_options(transport: asyncio.BaseTransport, options: list[tuple[int, int, int]]) -> None:
+def drop_unsent_at_close(transport: asyncio.BaseTransport) -> None:
+    """Set `NO_LINGER`."""
+    _set_options(transport, [NO_LINGER])
+
+
+def _set_options(transport: asyncio.BaseTransport, options: Sequence[_Option]) -> None:
     """Set options of a transport's socket, if it is an open TCP socket."""
     raw = _extra_info(transport, "socket")
     if raw is None or transport.is_closing():
@@ -358,6 +372,12 @@ class TransportStream(asyncio.Protocol):
             self._closing = True
             self._queue.clear()
             self._transport.abort()
+
+    def reset(self) -> None:
+        """Do the same as `abort`, and keep the system from sending what it has not sent yet."""
+        if self._transport is not None and not self._lost:
+            drop_unsent_at_close(self._transport)
+        self.abort()
 
     def _enqueue(self, data: bytes) -> None:
         """Queue bytes, and send as many as the connection accepts now."""

@@ -253,3 +253,40 @@ async def test_a_held_command_has_an_unknown_outcome_at_its_timeout(site, role, 
     assert site.seconds <= 5 + SLACK
     await asyncio.sleep(2 * ATTEMPT)
     assert site.count_places() == 0
+
+
+@pytest.mark.parametrize("has_other_writes", [False, True])
+@pytest.mark.parametrize("size", [SMALL, 20_000])
+@on_site
+async def test_a_busy_follower_gives_up_commands_on_lost_streams(site, size, has_other_writes):
+    await site.start("follower")
+    for _ in range(3):
+        await asyncio.gather(*(site.put(-1, size) for _ in range(20)))
+    for end in site.hosts.network.live_ends(site.first.host, site.leader.host):
+        site.hosts.network.break_silently(end)
+    site.began = site.loop.now
+    writes = [site.put(number, size) for number in range(10)]
+    others = []
+    while has_other_writes and not all(write.done() for write in writes):
+        others.append(site.put(-1, size))
+        await asyncio.sleep(0.1)
+    await asyncio.gather(*writes)
+    assert site.seconds <= 2 * ATTEMPT
+    await asyncio.gather(*others)
+
+
+@on_site
+async def test_a_follower_gives_small_writes_behind_a_backlog_the_time_of_their_call(site):
+    await site.start("follower")
+    await site.make_busy()
+    site.slow_disks(1600)
+    await asyncio.gather(*(site.put(number, 1000) for number in range(8)))
+    assert site.seconds > 5
+    assert len(site.uploads) == 8
+
+
+@on_site
+async def test_calls_without_a_timeout_wait_for_their_turn(site):
+    await site.start("leader", timeout=math.inf)
+    assert await asyncio.gather(*map(site.get, range(100))) == [0] * 100
+    await asyncio.gather(*(site.put(number, 20_000) for number in range(10)))

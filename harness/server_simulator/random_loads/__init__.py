@@ -12,10 +12,12 @@
 | uploads | Clients send at most a quarter more bytes than their calls have. |
 | burst | If one call of each caller takes 60 % of the timeout or less in all, no call fails. |
 | unknown | Of the writes that may have been stored, at most 5 % have an unknown outcome. |
-| answers | 80 % of the failures are an `OverloadedError`, within half a timeout after the onset. |
+| answers | 80 % of the failures are an `OverloadedError`, an early one if the load cannot fit. |
 | lock, term | A busy client keeps its lock, and no new term begins. |
 | normal | One timeout after the load, each kind of call is served quickly. |
 | refused, acknowledged | See `overload`. |
+
+`oracle` has lower demands for a load that jams a link, and for slow links between members.
 """
 
 from __future__ import annotations

@@ -13,10 +13,13 @@ from typing import Final, NamedTuple
 
 from harness.server_simulator.application import CALL_SECONDS
 from harness.server_simulator.overload import Call, check_applied
-from harness.server_simulator.random_loads.plan import READS, WRITES, Plan
+from harness.server_simulator.random_loads.plan import FAST, READS, WRITES, Plan
 from rafthttp import Outcome, OverloadedError
 
 RATE_SHARE_MIN: Final = 0.7
+_FORWARDED_RATE_SHARE_MIN: Final = 0.6
+"""A follower's writes pass slow links between members twice. If they travel as a convoy, one of the
+links is idle while the other is busy."""
 _FITTING_SECONDS: Final = 0.6 * CALL_SECONDS
 _EARLY_SECONDS: Final = 0.6 * CALL_SECONDS
 _REFUSED_SHARE_MIN: Final = 0.8
@@ -138,6 +141,8 @@ def _demand(
     storing_seconds = sum(counts) * cluster_seconds
     if plan.clients > 1 and not plan.has_same_order:
         storing_seconds *= _FOLLOWERS_WAIT_FACTOR
+    if plan.member_link < FAST:
+        storing_seconds /= _FORWARDED_RATE_SHARE_MIN
     backlog_seconds = max(max(counts) * link_seconds, storing_seconds, lone_seconds)
     return Demand(kinds, sum(counts), lone_seconds, rate, backlog_seconds)
 
@@ -211,7 +216,9 @@ def _served_rate(plan: Plan, history: History, demand: Demand) -> float:
 def judge(plan: Plan, history: History) -> Iterator[str]:
     """Yield one line for each broken rule, which starts with the rule's name."""
     for name, demand in find_demands(plan).items():
-        if (rate := _served_rate(plan, history, demand)) < RATE_SHARE_MIN * demand.best_rate:
+        is_forwarded = demand.kinds == WRITES and plan.member_link < FAST
+        share_min = _FORWARDED_RATE_SHARE_MIN if is_forwarded else RATE_SHARE_MIN
+        if (rate := _served_rate(plan, history, demand)) < share_min * demand.best_rate:
             yield f"rate: {rate:.1f} {name} a second, of {demand.best_rate:.1f} at best"
     yield from _check_network(plan, history)
     yield from _check_failures(plan, history.calls)
@@ -260,15 +267,16 @@ def _check_failures(plan: Plan, calls: list[LoadCall]) -> Iterator[str]:
     if len(unknown) - first_ones > unknown_share_max * (stored + len(unknown)):
         yield f"unknown: {len(unknown)} writes beside {stored} stored ones, as {unknown[0]}"
 
-    others = [call for call in failed if not _is_refused_early(plan, call)]
+    may_fit = all(demand.backlog_seconds < CALL_SECONDS for demand in find_demands(plan).values())
+    others = [call for call in failed if not _is_refused_early(plan, call, may_fit=may_fit)]
     strays_max = _STRAY_SHARE_MAX * (len(calls) - len(failed))
     if len(others) > max((1 - _REFUSED_SHARE_MIN) * len(failed), strays_max):
         yield f"answers: {len(others)} of {len(failed)} failures were no early refusal: {others[0]}"
 
 
-def _is_refused_early(plan: Plan, call: LoadCall) -> bool:
-    """A call from before the onset may have waited as a part of a burst that seemed to fit."""
-    is_early = call.began < plan.onset_seconds or call.seconds <= _EARLY_SECONDS
+def _is_refused_early(plan: Plan, call: LoadCall, *, may_fit: bool) -> bool:
+    """Before the onset, or in a load that `may_fit`, a call may wait until it is too late."""
+    is_early = call.began < plan.onset_seconds or call.seconds <= _EARLY_SECONDS or may_fit
     return is_early and isinstance(call.error, OverloadedError)
 
 

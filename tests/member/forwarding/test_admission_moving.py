@@ -118,6 +118,7 @@ async def test_a_turn_that_comes_too_late_for_slow_commands_is_refused():
 def test_a_lump_of_answers_does_not_make_a_slow_disk_look_fast():
     size = 1 << 10
     queue = CommandAdmission(10).queue_for(size)
+    queue.window_bytes_min = 64 * size
     # Two groups of 20 commands each take a second, so the disk stores 40 in a second.
     groups = [step + offset for step in range(6) for offset in (0, 0.3)]
     events = [(began + 1, False, began) for began in groups]

@@ -25,6 +25,7 @@ class Member(MemberRequests):
     """Its commands take 20 s. Until the given times, it has a quorum and applies a backlog."""
 
     commit_index = 1_000_000
+    last_index = 1_000_001
 
     def __init__(self, state=State.LEADER, quorum_seconds=math.inf, applying_seconds=math.inf):
         self.state = state
@@ -36,6 +37,7 @@ class Member(MemberRequests):
         proposer = SimpleNamespace(may_hold_commands=False, apply=self._apply)
         leader_client = SimpleNamespace(pending_bytes_max=LARGE, proposer=proposer)
         leader_client.apply = self._apply
+        leader_client.calls = SimpleNamespace(deliveries=set)
         super().__init__(
             self, leader_client, command_size_bytes_max=LARGE, sessions=False, timeout=10
         )
@@ -53,6 +55,7 @@ class Member(MemberRequests):
         if self.age >= self.quorum_seconds:
             await asyncio.sleep(timeout)
             raise UnknownLeaderError("no leader is known")
+        return self.commit_index
 
     async def _apply(self, _raft, _envelope, timeout, _call_seconds=0):
         self.timeouts.append(timeout)

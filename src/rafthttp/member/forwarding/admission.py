@@ -45,6 +45,9 @@ SIZE_BYTES_MIN: Final = 1 << 10
 _SAMPLE_SECONDS: Final = 0.25
 """The shortest time for which a rate is measured, and what the window adds to the latency."""
 
+_LATER_WAIT_SECONDS: Final = 0.9
+"""What the window adds instead if its commands wait again further on, as behind other senders."""
+
 _ROUND_TRIPS_MAX: Final = 4
 _SPARE_BYTES_MAX: Final = 8 << 20
 """A window has at most what is served in so many round trips, and so much more. A command under way
@@ -130,10 +133,11 @@ class CommandAdmission:
             queue.feeds_log = feeds_log
 
     def is_busy(self, now: float) -> bool:
-        """Return whether several commands are under way, or one has just been served slowly."""
+        """Return whether several commands are under way, or one is slow or has just been."""
         count = 0
         for queue in self._queues:
-            if now < queue.slow_until:
+            is_slow = queue.under_way_count and now - queue.arrived_at > _SLOW_SECONDS
+            if is_slow or now < queue.slow_until:
                 return True
             count += queue.under_way_count
         return count > 1
@@ -188,7 +192,9 @@ class AdmissionQueue:
             written. The owner may change it.
         feeds_log: whether its commands go straight into the log, where each delays all others. If
             not, more are under way, so that every link on their way is busy. The owner may set it.
+        arrived_at: when the last command came.
         moved_at: when a command last had its answer, or made progress.
+        answered_began: when the youngest command began that has had its answer.
         slow_until: until then, a recent answer shows that commands are served, but slowly.
     """
 
@@ -203,11 +209,12 @@ class AdmissionQueue:
         self.feeds_log = True
         self.moved_at = -math.inf
         self.slow_until = -math.inf
+        self.answered_began = -math.inf
         self._wording = wording
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
         self._waiting = OrderedDict[_Turn, _Waiter]()
-        self._arrived_at = -math.inf
+        self.arrived_at = -math.inf
         self._served_at = -math.inf
         self._refused_at = -math.inf
         self._overload_patience = 0.0
@@ -239,7 +246,7 @@ class AdmissionQueue:
 
     def enter(self, size: int, now: float) -> bool:
         """Count a command as under way, and return True, if it need not wait."""
-        self._arrived_at = now
+        self.arrived_at = now
         under_way = self.under_way_bytes
         if not under_way:
             if now - self._served_at > _LATENCY_SECONDS_MAX:
@@ -281,7 +288,8 @@ class AdmissionQueue:
         call_patience = _patience(limit.call_seconds)
         now = loop.time()
         # Calls with the same timeout must count as equally patient.
-        waiter = _Waiter(size, now, math.ceil(call_patience), now + limit.call_seconds)
+        patience = math.ceil(call_patience) if math.isfinite(call_patience) else call_patience
+        waiter = _Waiter(size, now, patience, now + limit.call_seconds)
         check = partial(self._check_progress, seconds, limit)
         await self._wait_for_turn(waiter, min(seconds, call_patience), check, fits=fits)
         now = loop.time()
@@ -334,6 +342,7 @@ class AdmissionQueue:
         self._sample_bytes += size
         self._served_at = now
         self.moved_at = now
+        self.answered_began = max(self.answered_began, began)
         latency = now - began
         self._sample_byte_seconds += size * latency
         if latency < self._latency_min:
@@ -392,8 +401,10 @@ class AdmissionQueue:
         is_widest = self._window_bytes >= self.window_bytes_max
         self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
-        round_trips = 1 if has_queued and self.feeds_log else 2
-        window = rate * (_SAMPLE_SECONDS + self._latency_min * round_trips)
+        if self.feeds_log:
+            window = rate * (_SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
+        else:
+            window = rate * (_LATER_WAIT_SECONDS + 2 * self._latency_min)
         window = self._limit_window(window, rate)
         if not self._was_full and self._latency < _LATENCY_SECONDS_MAX:  # the rate says little
             window = max(window, self.first_window_bytes)
@@ -483,7 +494,7 @@ class AdmissionQueue:
         The last ones have less ahead of them, so the latency so far does not hold for them.
         """
         left_bytes = self.waiting_bytes + self.under_way_bytes / 2
-        has_ended = self._arrived_at < (waiter.since + now) / 2
+        has_ended = self.arrived_at < (waiter.since + now) / 2
         return has_ended and left_bytes <= _RESERVE_LATENCIES * self._bytes_a_second * (
             deadline - now
         )

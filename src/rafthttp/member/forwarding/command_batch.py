@@ -60,6 +60,7 @@ class CommandBatch:
         requests: admits, counts and repeats them.
         begin_attempt: returns the future of an envelope with a timeout, or raises a definite error.
         is_local: whether that future is this server's own, and so has an index with the answer.
+        begin_long_attempt: is needed if `begin_attempt` leaves a part of its timeout for a retry.
     """
 
     def __init__(
@@ -68,12 +69,14 @@ class CommandBatch:
         begin_attempt: Callable[[bytes, float], asyncio.Future[Any]],
         *,
         is_local: bool,
+        begin_long_attempt: Callable[[bytes, float], asyncio.Future[Any]] | None = None,
     ) -> None:
         self.requests = requests
         self.is_local = is_local
         self.clock = asyncio.get_running_loop().time
         self.began = self.clock()
         self._begin_attempt = begin_attempt
+        self._begin_long_attempt = begin_long_attempt or begin_attempt
         self._has_backlog = is_local
         self._size_bytes_max = min(BATCHED_SIZE_BYTES - 1, requests.command_size_bytes_max)
 
@@ -102,8 +105,9 @@ class CommandBatch:
         attempt_seconds = timeout
         if call_seconds is not None and self._may_have_backlog():
             attempt_seconds = max(timeout, call_seconds)
+        begin = self._begin_long_attempt if attempt_seconds > timeout else self._begin_attempt
         try:
-            attempt = self._begin_attempt(envelope, attempt_seconds)
+            attempt = begin(envelope, attempt_seconds)
         except Exception as error:  # noqa: BLE001 - `SentCommand.repeat` decides on it
             attempt = refused(error)
         sent = SentCommand(

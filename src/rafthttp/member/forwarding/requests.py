@@ -297,7 +297,7 @@ class MemberRequests(BaseRequests):
     def may_have_backlog(self) -> bool:
         """Return whether a command without an answer is more likely to wait than to be lost.
 
-        A follower repeats a lone command soon, because its stream may have been dropped while idle.
+        A follower soon repeats a lone command once, because its idle stream may have been dropped.
         """
         if self._raft.state is State.LEADER:
             return not self._leader_client.proposer.may_hold_commands
@@ -307,23 +307,32 @@ class MemberRequests(BaseRequests):
         self, send: Callable[[], Awaitable[Any]], size: int, seconds: float
     ) -> Awaitable[Any]:
         """Wait for an attempt that has the time of its whole call; see `long_attempt.py`."""
-        note_progress = self.admission.queue_for(size).note_progress
+        queue = self.admission.queue_for(size)
+        began = self._clock()
         applied_before = self._raft.applied_index
+        traffic_before: object = None
 
         async def is_working(timeout: float) -> bool:
-            nonlocal applied_before
+            nonlocal applied_before, traffic_before
             raft = self._raft
             is_stuck = applied_before == raft.applied_index < raft.commit_index
             applied_before = raft.applied_index
             if is_stuck and raft.state is State.LEADER:  # a follower's answer needs no own copy
                 return False
             try:
-                await self.reach_quorum(timeout)
+                read_index = await self.reach_quorum(timeout)
             except RaftError:
                 return False
-            return True
+            if raft.state is State.LEADER or size >= LARGE_COMMAND_BYTES:
+                return True
+            # Its stream to the leader may be lost. Then no backlog explains the wait.
+            traffic = read_index, raft.last_index, self._leader_client.calls.deliveries()
+            is_idle = traffic == traffic_before and read_index >= raft.last_index
+            traffic_before = traffic
+            is_overtaken = queue.answered_began > began + WORKING_SECONDS / 4
+            return not (is_idle or is_overtaken)
 
-        return wait_while_working(send, is_working, note_progress, seconds)
+        return wait_while_working(send, is_working, queue.note_progress, seconds)
 
     def begin_batch(self) -> CommandBatch | None:
         """Return a batch for this turn, or None if its commands may have to wait for a leader.
@@ -340,7 +349,12 @@ class MemberRequests(BaseRequests):
         leader = raft.leader_with_id()
         if leader is None or leader.id == raft.id or raft.state is State.SHUTDOWN:
             return None
-        return CommandBatch(self, partial(leader_client.begin_attempt, leader), is_local=False)
+        return CommandBatch(
+            self,
+            partial(leader_client.begin_attempt, leader),
+            is_local=False,
+            begin_long_attempt=partial(leader_client.begin_long_attempt, leader),
+        )
 
     def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Admit a worker's command, and send it once. Each worker limits only its own load."""
@@ -420,6 +434,12 @@ class LeaderClient:
             if leader is self._found_leader:
                 self._found_leader = error.leader
             raise
+
+    def begin_long_attempt(
+        self, leader: Leader, envelope: bytes, timeout: float
+    ) -> asyncio.Future[Any]:
+        """Do the same as `begin_attempt`, and leave no time for another one."""
+        return self._forwarder.begin(leader, envelope, timeout, timeout)
 
     def begin_attempt(self, leader: Leader, envelope: bytes, timeout: float) -> asyncio.Future[Any]:
         """Return the future of `MemberRequests.attempt`, for another server that leads."""

@@ -41,9 +41,17 @@ class HeldCommands:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def answer(
-        self, respond: Respond, caller: Caller, seconds: float, seconds_left: float | None
+        self,
+        respond: Respond,
+        caller: Caller,
+        seconds: float,
+        seconds_left: float | None,
+        age: float = 0.0,
     ) -> None:
-        """Carry out a request whose attempt has `seconds`. Hold it if it has `seconds_left`."""
+        """Carry out a request whose attempt has `seconds`. Hold it if it has `seconds_left`.
+
+        Its client has had no answer for `age` seconds already.
+        """
         if seconds_left is None or not 0 < seconds_left <= SECONDS_MAX:
             caller.answer_later(respond)
             return
@@ -52,7 +60,7 @@ class HeldCommands:
         held = _HeldCommand(self._by_ticket, respond, limit, seconds, caller.on_gone)
         self._tasks.add(held.task)
         held.task.add_done_callback(self._tasks.discard)
-        held.attach(caller, min(seconds / 2, _FIRST_WAIT_SECONDS))
+        held.attach(caller, min(seconds / 2, _FIRST_WAIT_SECONDS, max(seconds - age, 0.0)))
 
     def resume(self, request: Resume, caller: Caller, seconds: float) -> None:
         """Give a caller the answer to its command, or the ticket again."""

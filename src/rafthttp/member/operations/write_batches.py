@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
@@ -58,7 +58,7 @@ class WriteBatches:
             return
         if not self._waiting:
             self._loop.call_soon(self._send, context=self._context)
-        self._waiting.append(_Write(call, caller, seconds, seconds_left))
+        self._waiting.append(_Write(call, caller, seconds, seconds_left, self._held))
 
     def _send(self) -> None:
         writes = self._waiting
@@ -69,13 +69,13 @@ class WriteBatches:
             batch = None
         times = BatchTimes()
         for write in writes:
-            write.send(batch, times, self._held, self._long)
+            write.send(batch, times, self._long)
         if self._long and not self._is_sweeping:
             self._sweep({})
 
     def _sweep(self, slow_writes: dict[_Write, None]) -> None:
         for write in slow_writes:
-            write.hold(self._held)
+            write.hold()
         self._is_sweeping = bool(self._long)
         if self._is_sweeping:
             self._loop.call_later(_SWEEP_SECONDS, self._sweep, self._long)
@@ -85,15 +85,30 @@ class WriteBatches:
 class _Write:
     """One call, from its arrival to its answer."""
 
-    __slots__ = ("_call", "_caller", "_is_gone", "_long", "_seconds", "_seconds_left", "_sent")
+    __slots__ = (
+        "_call",
+        "_caller",
+        "_held",
+        "_is_gone",
+        "_long",
+        "_seconds",
+        "_seconds_left",
+        "_sent",
+    )
 
     def __init__(
-        self, call: BatchedCall, caller: Caller, seconds: float, seconds_left: float | None
+        self,
+        call: BatchedCall,
+        caller: Caller,
+        seconds: float,
+        seconds_left: float | None,
+        held: HeldCommands,
     ) -> None:
         self._call = call
         self._caller = caller
         self._seconds = seconds
         self._seconds_left = seconds_left
+        self._held = held
         self._is_gone = False
         self._sent: SentCommand | None = None
         self._long: dict[_Write, None] | None = None
@@ -103,7 +118,6 @@ class _Write:
         self,
         batch: CommandBatch | None,
         times: BatchTimes,
-        held: HeldCommands,
         long: dict[_Write, None],
     ) -> None:
         if self._is_gone:
@@ -118,27 +132,27 @@ class _Write:
             fail(call, self._caller, error)
             return
         if self._sent is None:
-            carry_out = partial(call.carry_out, self._seconds)
-            respond_alone = partial(respond, carry_out, is_of_feature=call.is_of_feature)
-            held.answer(respond_alone, self._caller, self._seconds, self._seconds_left)
+            self._go_alone(partial(call.carry_out, self._seconds), 0.0)
         else:
             self._sent.attempt.add_done_callback(self._finish)
             if self._sent.is_long:
                 self._long = long
                 long[self] = None
 
-    def hold(self, held: HeldCommands) -> None:
+    def hold(self) -> None:
         """Go on alone, because the long attempt is slow."""
         sent = self._sent
         assert sent is not None, "it has an attempt"
-        assert self._seconds_left is not None, "its attempt is long"
         if self._is_gone or sent.attempt.done():
             return
         sent.attempt.remove_done_callback(self._finish)
-        call = self._call
-        carry_out = partial(_wait_for_answer, call, sent)
-        respond_alone = partial(respond, carry_out, is_of_feature=call.is_of_feature)
-        held.answer(respond_alone, self._caller, self._seconds, self._seconds_left - sent.age)
+        self._go_alone(partial(_wait_for_answer, self._call, sent), sent.age)
+
+    def _go_alone(self, carry_out: Callable[[], Awaitable[object]], age: float) -> None:
+        """Go on in a task, `age` seconds after the write has arrived."""
+        respond_alone = partial(respond, carry_out, is_of_feature=self._call.is_of_feature)
+        seconds_left = None if self._seconds_left is None else self._seconds_left - age
+        self._held.answer(respond_alone, self._caller, self._seconds, seconds_left, age)
 
     def _finish(self, _attempt: asyncio.Future[Any]) -> None:
         """Go on after the first attempt. The command may be in the log."""
@@ -151,7 +165,7 @@ class _Write:
         assert sent is not None, "its attempt has ended"
         try:
             if sent.has_failed:
-                go_alone(call, self._caller, partial(_repeat, call, sent))
+                self._go_alone(partial(_repeat, call, sent), sent.age)
                 return
             applied = sent.take_answer()
             result = call.finish(applied)

@@ -19,11 +19,11 @@ from rafthttp.client.invocation import Sendable
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, SlowAnswers
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.member.forwarding.admission import (
-    FIRST_WINDOW_BYTES,
     SIZE_BYTES_MIN,
     AdmissionQueue,
     Wording,
 )
+from rafthttp.member.forwarding.window import FIRST_WINDOW_BYTES
 from rafthttp.raft.errors import ForwardError, is_caused_by
 
 _QUERIES: Final = Wording(
@@ -140,7 +140,8 @@ class MemberLoad:
             ):
                 self._silences.note(clock())
             self._set_bounds(window, clock())
-            window.fail(SIZE_BYTES_MIN, clock(), error)
+            # A refusal of a large command says nothing about the small ones that wait here.
+            window.fail(SIZE_BYTES_MIN, clock(), None if window is self._commands else error)
             raise
         window.finish(SIZE_BYTES_MIN, began, clock())
         return answer

@@ -3,9 +3,9 @@
 A client, a worker, a member and the leader each have one. It knows sizes and times, no commands.
 
 Commands of similar size share an `AdmissionQueue`, so small ones pass large ones. Only a *window*
-of each queue is under way: what is served in a fraction of a second. The other commands wait in
-order. Nothing of them was sent, so a refusal, a timeout or a cancellation is definite. A command
-keeps its part of the window while it is repeated, so the window also bounds the repetitions.
+of each queue is under way (`window.py`), and the other commands wait in order. Nothing of them was
+sent, so a refusal, a timeout or a cancellation is definite. A command keeps its part of the window
+while it is repeated, so the window also bounds the repetitions.
 
 A burst waits as far as the measured rate serves it within its timeout. If further commands arrive
 behind such a backlog, that is an overload: until it ends, only those wait whose turn comes soon.
@@ -25,6 +25,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, current_limit, find_limit
+from rafthttp.member.forwarding.window import LATENCY_SECONDS_MAX, SAMPLE_SECONDS, Window
 from rafthttp.raft.errors import Outcome, OverloadedError, PausedError, RaftError, TimedOutError
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
 
@@ -36,46 +37,17 @@ BATCHED_SIZE_BYTES: Final = 8 << 10
 
 _QUEUE_LIMITS_BYTES: Final = (SMALL_SIZE_BYTES, BATCHED_SIZE_BYTES, 128 << 10)
 
-FIRST_WINDOW_BYTES: Final = 64 << 10
-"""The window until a rate is known. A link of 1 Mbit/s carries it in half a second."""
-
 SIZE_BYTES_MIN: Final = 1 << 10
 """What a smaller command counts for, because its cost is not in its bytes."""
 
-_SAMPLE_SECONDS: Final = 0.25
-"""The shortest time for which a rate is measured, and what the window adds to the latency."""
-
-_LATER_WAIT_SECONDS: Final = 0.9
-"""What the window adds instead if its commands wait again further on, as behind other senders."""
-
-_ROUND_TRIPS_MAX: Final = 4
-_SPARE_BYTES_MAX: Final = 8 << 20
-"""A window has at most what is served in so many round trips, and so much more. A command under way
-is held several times, so a fast cluster would else need far more memory than a slow one. With fewer
-round trips, a disk that flushes many commands together would be idle."""
-
-_RATE_DECAY: Final = 0.9
-"""What each sample leaves of the best rate so far, so that an election is no overload."""
-
-_GROWTH: Final = 1.5
-"""The cluster is the limit if the latency has grown by this factor, and the rate has not."""
-
-_LATENCY_SECONDS_MAX: Final = 1.0
-"""No network or disk explains a longer latency. A command is sent with so much time left, or with
-half of a short timeout. So long without an answer is an outage, and without a refusal is calm."""
-
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
-
-_OVERLAPPING_COUNT: Final = 2
-
-_SLOW_SECONDS: Final = 0.4
-"""If commands take longer, the next one may not finish within a client's attempt."""
 
 _RESERVE_LATENCIES: Final = 1.25
 _RESERVE_SECONDS_MIN: Final = 0.1
 """A call that has waited is sent only with so much time left. Its outcome would else be unknown."""
 
+_RATE_MARGIN_BURST: Final = 1.25
 _RATE_MARGIN_NEW: Final = 1.5
 _RATE_MARGIN_WAITING: Final = 4.0
 """How much faster than measured the cluster may be: the first rates are low, and senders get uneven
@@ -134,13 +106,8 @@ class CommandAdmission:
 
     def is_busy(self, now: float) -> bool:
         """Return whether several commands are under way, or one is slow or has just been."""
-        count = 0
-        for queue in self._queues:
-            is_slow = queue.under_way_count and now - queue.arrived_at > _SLOW_SECONDS
-            if is_slow or now < queue.slow_until:
-                return True
-            count += queue.under_way_count
-        return count > 1
+        count = sum(queue.under_way_count for queue in self._queues)
+        return count > 1 or any(queue.is_slow(now) for queue in self._queues)
 
     async def run(
         self,
@@ -179,93 +146,18 @@ class CommandAdmission:
         return result
 
 
-class AdmissionQueue:
-    """The commands of similar size. Other threads may read the attributes.
-
-    A command counts in `waiting_bytes` until its turn, and then in `under_way_bytes` until it ends.
-
-    Attributes:
-        first_window_bytes: the window until a rate is known. The owner may change it.
-        window_bytes_min: a bound of the window, whatever the rate. The owner may change it.
-        window_bytes_max: the same.
-        overlaps: whether two commands of any size fit, so that one is sent while the other is
-            written. The owner may change it.
-        feeds_log: whether its commands go straight into the log, where each delays all others. If
-            not, more are under way, so that every link on their way is busy. The owner may set it.
-        arrived_at: when the last command came.
-        moved_at: when a command last had its answer, or made progress.
-        answered_began: when the youngest command began that has had its answer.
-        slow_until: until then, a recent answer shows that commands are served, but slowly.
-    """
+class AdmissionQueue(Window):
+    """The commands of similar size. Those that do not fit into the window wait in order."""
 
     def __init__(self, timeout: float, wording: Wording = _COMMANDS) -> None:
-        self.under_way_bytes = 0
-        self.under_way_count = 0
-        self.waiting_bytes = 0
-        self.first_window_bytes: float = FIRST_WINDOW_BYTES
-        self.window_bytes_min = 0.0
-        self.window_bytes_max = math.inf
-        self.overlaps = True
-        self.feeds_log = True
-        self.moved_at = -math.inf
-        self.slow_until = -math.inf
-        self.answered_began = -math.inf
+        super().__init__()
         self._wording = wording
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
         self._waiting = OrderedDict[_Turn, _Waiter]()
-        self.arrived_at = -math.inf
-        self._served_at = -math.inf
         self._refused_at = -math.inf
         self._overload_patience = 0.0
         """How long the command that began the overload could wait. It spares more patient ones."""
-        self._reset_estimates(0.0)
-
-    def _reset_estimates(self, now: float) -> None:
-        self._set_window(self.first_window_bytes)
-        self._bytes_a_second = 0.0
-        self._latency = 0.0
-        """The mean of the last sample."""
-        self._latency_min = _LATENCY_SECONDS_MAX
-        """The time that the network and the disks need without any queue."""
-        self._begin_sample(now)
-        self._was_full = False
-        """Whether commands have waited ever since the sample began."""
-        self._is_settled = False
-        """Whether the rate is all that the cluster can do. Until then, only a lower bound."""
-
-    def _begin_sample(self, now: float) -> None:
-        self._sample_began = now
-        self._sample_bytes = 0
-        self._sample_byte_seconds = 0.0
-        """The sum of each answered command's size, times its latency."""
-        self._sample_under_way_bytes = self.under_way_bytes
-
-    def _set_window(self, size_bytes: float) -> None:
-        self._window_bytes = min(max(size_bytes, self.window_bytes_min), self.window_bytes_max)
-
-    def enter(self, size: int, now: float) -> bool:
-        """Count a command as under way, and return True, if it need not wait."""
-        self.arrived_at = now
-        under_way = self.under_way_bytes
-        if not under_way:
-            if now - self._served_at > _LATENCY_SECONDS_MAX:
-                self._reset_estimates(now)
-        elif self._waiting or (under_way >= self._window_bytes and not self._has_room(size)):
-            return False
-        self.under_way_bytes = under_way + size
-        self.under_way_count += 1
-        return True
-
-    def enter_all(self, sizes: list[int], now: float) -> bool:
-        """Do the same as `enter` for each of several commands, or else for none."""
-        under_way_before = self.under_way_bytes
-        count_before = self.under_way_count
-        if all(self.enter(size, now) for size in sizes):
-            return True
-        self.under_way_bytes = under_way_before
-        self.under_way_count = count_before
-        return False
 
     async def wait(self, size: int, timeout: float, *, fits: bool) -> None:
         """Return once a command counts as under way, or raise its definite error."""
@@ -315,7 +207,7 @@ class AdmissionQueue:
             self._note_overload(waiter.patience, now)
         if is_too_late or not fits:
             # Callers that repeat at once would else take the processor from the other commands.
-            await asyncio.sleep(min(_SAMPLE_SECONDS, seconds))
+            await asyncio.sleep(min(SAMPLE_SECONDS, seconds))
             raise self._overloaded_error()
         turn: _Turn = loop.create_future()
         self._waiting[turn] = waiter
@@ -337,94 +229,31 @@ class AdmissionQueue:
 
     def finish(self, size: int, began: float, now: float) -> None:
         """Note that a command has its answer."""
-        self.under_way_bytes -= size
-        self.under_way_count -= 1
-        self._sample_bytes += size
-        self._served_at = now
-        self.moved_at = now
-        self.answered_began = max(self.answered_began, began)
-        latency = now - began
-        self._sample_byte_seconds += size * latency
-        if latency < self._latency_min:
-            self._latency_min = latency
-        if latency > _SLOW_SECONDS:
-            self.slow_until = now + latency + _LATENCY_SECONDS_MAX
+        self._note_answer(size, began, now)
         # A lump of answers could hide an overload, so until then a sample spans a round trip.
-        if now - self._sample_began >= _SAMPLE_SECONDS and (
+        if now - self._sample_began >= SAMPLE_SECONDS and (
             began >= self._sample_began or self._is_overloaded(now)
         ):
-            self._end_sample(size, latency, now)
+            self._end_sample(size, now - began, now)
+            self._check_backlog(now)
         if self._waiting:
-            # Until the sample is complete, its bytes are a lower bound of what the window can be.
-            served_bytes: float = self._sample_bytes
-            if not self._was_full:  # a burst begins, and a fast cluster shows its rate at once
-                seconds = max(now - min(began, self._sample_began), _SAMPLE_SECONDS / 16)
-                served_bytes *= max(_SAMPLE_SECONDS / seconds, 1)
-            window = self._limit_window(served_bytes, served_bytes / _SAMPLE_SECONDS)
-            self._set_window(max(self._window_bytes, window))
+            self._widen_by_sample(began, now)
             self._give_turns(now)
 
-    def note_progress(self, progress_at: float) -> None:
-        """Note that a command under way has come closer to its answer. Any thread may call this."""
-        self.moved_at = max(self.moved_at, progress_at)
-
-    def fail(self, size: int, now: float, error: BaseException) -> None:
+    def fail(self, size: int, now: float, error: BaseException | None) -> None:
         """Note that a command has ended without an answer, or was refused further on."""
-        self.under_way_bytes -= size
-        self.under_way_count -= 1
-        if now - self.moved_at > _LATENCY_SECONDS_MAX + self._latency:
-            self._reset_estimates(now)
+        self._note_failure(size, now)
         is_overload = isinstance(error, OverloadedError) and not isinstance(error, PausedError)
         if is_overload and self._waiting:
             self._note_overload(self._patience, now)
         self._give_turns(now)
 
-    def _measure_rate(self, last_size: int, now: float) -> float:
-        """Return the sample's bytes a second, also if it has only the end of a lump of answers."""
-        rate = self._sample_bytes / (now - self._sample_began)
-        if self._latency <= now - self._sample_began:
-            return rate
-        under_way_bytes = max(self._sample_under_way_bytes, self.under_way_bytes) + last_size
-        return min(rate, under_way_bytes / self._latency)  # Little's law
-
-    def _end_sample(self, last_size: int, latency: float, now: float) -> None:
-        self._latency = self._sample_byte_seconds / self._sample_bytes
-        rate = self._measure_rate(last_size, now)
-        if not self.feeds_log and self.under_way_count < _OVERLAPPING_COUNT:
-            # The link may have become slower. At most one other command was ahead of this one.
-            own_latency = min(self._latency / _OVERLAPPING_COUNT, _LATENCY_SECONDS_MAX)
-            self._latency_min = max(self._latency_min, own_latency)
-        has_queued = latency > min(
-            _GROWTH * self._latency_min, self._latency_min + _SAMPLE_SECONDS / 2
-        )
-        may_grow = rate >= _GROWTH * self._bytes_a_second and latency < _LATENCY_SECONDS_MAX
-        is_widest = self._window_bytes >= self.window_bytes_max
-        self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
-        self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
-        if self.feeds_log:
-            window = rate * (_SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
-        else:
-            window = rate * (_LATER_WAIT_SECONDS + 2 * self._latency_min)
-        window = self._limit_window(window, rate)
-        if not self._was_full and self._latency < _LATENCY_SECONDS_MAX:  # the rate says little
-            window = max(window, self.first_window_bytes)
-        self._set_window(window)
-        self._begin_sample(now)
-        self._was_full = bool(self._waiting)
+    def _check_backlog(self, now: float) -> None:
         if self._waiting:
             last = next(reversed(self._waiting.values()))
             ahead_bytes = self.waiting_bytes - last.size
             if self._is_overloaded(now) or self._is_too_late(last, ahead_bytes, now):
                 self._shed_load(now)
-
-    def _limit_window(self, window_bytes: float, bytes_a_second: float) -> float:
-        round_trip_bytes = self._latency_min * bytes_a_second
-        return min(window_bytes, _ROUND_TRIPS_MAX * round_trip_bytes + _SPARE_BYTES_MAX)
-
-    def _has_room(self, size: int) -> bool:
-        under_way = self.under_way_bytes
-        least_count = _OVERLAPPING_COUNT if self.overlaps else 1
-        return under_way < self._window_bytes or under_way < least_count * size
 
     def _give_turns(self, now: float) -> None:
         while self._waiting:
@@ -479,7 +308,7 @@ class AdmissionQueue:
 
     def _is_attempt(self, patience: float) -> bool:
         # A client's call has spent a little of its timeout before it gets here.
-        return patience < self._patience - _SAMPLE_SECONDS
+        return patience < self._patience - SAMPLE_SECONDS
 
     def _last_chance(self, waiter: _Waiter, deadline: float, now: float) -> float:
         """Return when a command must be sent at the latest, to have its answer by a deadline."""
@@ -495,15 +324,14 @@ class AdmissionQueue:
         """
         left_bytes = self.waiting_bytes + self.under_way_bytes / 2
         has_ended = self.arrived_at < (waiter.since + now) / 2
-        return has_ended and left_bytes <= _RESERVE_LATENCIES * self._bytes_a_second * (
-            deadline - now
-        )
+        servable_bytes = _RATE_MARGIN_BURST * self._bytes_a_second * (deadline - now)
+        return has_ended and left_bytes <= servable_bytes
 
     def _is_silent(self, waiter: _Waiter, now: float) -> bool:
-        return self.moved_at <= max(now - _LATENCY_SECONDS_MAX, waiter.since)
+        return self.moved_at <= max(now - LATENCY_SECONDS_MAX, waiter.since)
 
     def _is_overloaded(self, now: float) -> bool:
-        return now - self._refused_at < max(_LATENCY_SECONDS_MAX, self._latency)
+        return now - self._refused_at < max(LATENCY_SECONDS_MAX, self._latency)
 
     def _note_overload(self, patience: float, now: float) -> None:
         is_new = not self._is_overloaded(now) or patience > self._overload_patience
@@ -516,7 +344,7 @@ class AdmissionQueue:
         """Return whether to refuse a command behind so many waiting bytes."""
         age = now - waiter.since
         if self._is_overloaded(now) and waiter.patience <= self._overload_patience:
-            if age < _LATENCY_SECONDS_MAX - _SAMPLE_SECONDS:
+            if age < LATENCY_SECONDS_MAX - SAMPLE_SECONDS:
                 rate = self._bytes_a_second
                 is_next_late = 0 < rate * waiter.patience / 4 < waiter.size
                 return is_next_late or ahead_bytes > rate * _SOON_SECONDS
@@ -544,4 +372,4 @@ class AdmissionQueue:
 
 def _patience(timeout: float) -> float:
     """Return how long a command may wait. If it were sent later, its outcome would be unknown."""
-    return max(timeout - _LATENCY_SECONDS_MAX, timeout / 2)
+    return max(timeout - LATENCY_SECONDS_MAX, timeout / 2)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 import random
+import time
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Final
@@ -30,6 +31,10 @@ _PAUSE_SECONDS_MAX: Final = 30.0
 """A pause also ends once it has refused no call for a timeout."""
 
 _FRESH_SHARE: Final = 0.8
+"""On a suspected link, a large command is sent only with this part of its timeout left."""
+
+_FREE_SHARE: Final = 0.2
+"""A large command that takes less than this part of the timeout ends the suspicion."""
 
 _SUSPECTED_SECONDS: Final = 60.0
 
@@ -96,6 +101,8 @@ class FullLink:
             yield
         finally:
             self._is_sending = False
+        if time.monotonic() - now < _FREE_SHARE * self._timeout:
+            self._suspected_until = -math.inf
 
     def note_failed(self, transfer: SlowTransfer, now: float) -> None:
         """Note that a call ends because its transfer was too slow. `note_ended` must follow."""
@@ -110,7 +117,10 @@ class FullLink:
         if self.size_bytes_max(now) is None:
             self._transfer = transfer
             pause_max = min(_PAUSE_FACTOR * seconds, _PAUSE_SECONDS_MAX)
-            self._paused_until = now + random.uniform(0, pause_max)  # noqa: S311 - jitter
+            pause = random.uniform(0, pause_max)  # noqa: S311 - jitter
+            if transfer.is_answer:  # a query that fails costs no unknown outcome
+                pause = min(pause, self._timeout)
+            self._paused_until = now + pause
         self._loaded_until = max(self._loaded_until, deadline)
 
     def refuse(self, deadline: float) -> FullLinkError:

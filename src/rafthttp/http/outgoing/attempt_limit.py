@@ -59,7 +59,7 @@ class SlowTransfer(NamedTuple):
 
     def __str__(self) -> str:
         what = "an answer" if self.is_answer else "a request"
-        return f"{what} of {self.size_bytes} bytes takes about {self.seconds:.0f} s"
+        return f"{what} of {self.size_bytes} bytes takes about {self.seconds:.1f} s"
 
 
 class _Sample(NamedTuple):

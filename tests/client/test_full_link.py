@@ -31,6 +31,16 @@ def test_a_quick_write_lets_large_writes_overlap_again():
     assert not link.is_suspected(now)
 
 
+def test_a_suspected_link_takes_a_large_write_only_with_most_of_its_timeout_left():
+    now = time.monotonic()
+    link = link_after_failure(now - 31, is_answer=False)  # any pause is over
+    deadline = now + 0.7 * TIMEOUT
+    with link.sending(SIZE // 2, now, deadline):
+        pass
+    with pytest.raises(FullLinkError), link.sending(SIZE, now, deadline):
+        pass
+
+
 def test_reads_pause_for_at_most_a_timeout_however_many_are_refused():
     for _ in range(50):
         link = link_after_failure(0, is_answer=True)

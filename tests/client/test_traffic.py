@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -221,6 +221,28 @@ async def test_a_cancelled_call_changes_the_member_only_if_nothing_moved(seconds
         assert client.sender.list_members()[0] == next_member
 
 
+@in_virtual_time
+async def test_a_callers_own_query_does_not_overtake_those_that_wait():
+    query = Invocation(Tally.echo, (b"",), {}, None)
+    async with client_of(serve_in_turn(0.1)) as client:
+        has_room = client.sender.traffic.has_room
+        reads = [client.read() for _ in range(5)]
+        await asyncio.sleep(0.05)
+        assert len(client.attempts) < 5
+        assert (has_room(FIRST, query), has_room(SECOND, query)) == (False, True)
+        await asyncio.gather(*reads)
+        assert has_room(FIRST, query)
+
+
+@in_virtual_time
+async def test_after_a_silence_only_two_calls_begin_at_once_at_the_next_member():
+    async with client_of(lambda _, __, seconds: answer_after(100, seconds)) as client:
+        for _ in range(10):
+            client.write()
+        await asyncio.sleep(ATTEMPT + 0.5)
+        assert [address for address, _, _ in client.attempts] == [FIRST] * 10 + [SECOND] * 2
+
+
 async def serve_over_slow_link(_address, request, seconds):
     """Carry 5 kB a second. A query with the word `large` has a large answer."""
     limit = find_limit()
@@ -271,3 +293,22 @@ async def test_a_full_link_refuses_only_large_transfers_and_only_for_a_while(kin
             return b"done"
 
         assert await transfer() == b"done"
+
+
+@pytest.mark.parametrize(
+    ("first_outcome", "expected"),
+    [(Outcome.DEFINITE, OverloadedError), (Outcome.UNKNOWN, TimedOutError)],
+)
+@in_virtual_time
+async def test_a_slow_write_is_refused_only_if_no_member_may_have_it(first_outcome, expected):
+    async def serve(address, request, seconds):
+        with suppress(ForwardError):
+            await serve_over_slow_link(address, request, seconds)
+        outcome = first_outcome if address == FIRST else Outcome.DEFINITE
+        raise ForwardError("no answer", outcome=outcome) from TimeoutError()
+
+    async with client_of(serve) as client:
+        with pytest.raises(expected, match="link") as caught:
+            await client.write(bytes(LARGE))
+    assert caught.value.outcome is first_outcome
+    assert ("Nothing was done" in str(caught.value)) == (first_outcome is Outcome.DEFINITE)

@@ -232,5 +232,5 @@ async def test_several_commands_enter_together_or_not_at_all():
     queue = CommandAdmission(10).queue_for(0)
     assert queue.enter_all([1024] * 60, 0.0)
     assert not queue.enter_all([1024] * 5, 0.0)  # the first window has 64 KiB
-    assert queue.under_way_bytes == 60 * 1024
+    assert (queue.under_way_count, queue.under_way_bytes) == (60, 60 * 1024)
     assert queue.enter_all([1024] * 4, 0.0)

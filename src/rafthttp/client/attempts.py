@@ -49,6 +49,7 @@ MEMBER_SHARE: Final = 0.8
 """The member gives up after this part of an attempt, so that its reason reaches the client."""
 
 _RESERVE_SECONDS_MAX: Final = 0.4
+"""What `MEMBER_SHARE` leaves of a first attempt of 2 s. A longer attempt needs no more."""
 
 DIRECT_BYTES_MAX: Final = 512 << 10
 """Callers send at most so many bytes at a time themselves (`direct.py`), and expect at most so many

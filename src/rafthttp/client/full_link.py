@@ -3,9 +3,10 @@
 A window limits one client, and lets at least one call go on. If many clients share a link, even
 that can be too much: each transfer is then too slow, and none completes. So a client whose transfer
 was too slow at every member pauses: for a random time it refuses similar ones, and others get the
-link. For a minute, it also pauses after each transfer that needs over half of the timeout.
+link. The link is then *suspected* for a minute: the client also pauses after each transfer that
+needs over half of the timeout.
 
-Smaller calls go on. Only the member knows the size of an answer, so it gets the limit for those.
+Smaller calls go on. Only the member knows an answer's size, so a query carries the size limit.
 """
 
 from __future__ import annotations
@@ -21,22 +22,24 @@ from rafthttp.http.outgoing.attempt_limit import SlowTransfer
 from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 
 _SIMILAR_SHARE: Final = 0.5
-"""A transfer is similar if it has more than this part of the bytes."""
+"""A transfer is similar to the slow one if it has more than this part of its bytes."""
 
 _PAUSE_FACTOR: Final = 4
 """A pause lasts up to so many times the slow transfer, which lasts about as long as the link needs
 for all clients. So a third of them then use the link."""
 
 _PAUSE_SECONDS_MAX: Final = 30.0
-"""A pause also ends once it has refused no call for a timeout."""
+"""Keeps one very slow transfer from blocking large calls for minutes."""
 
 _FRESH_SHARE: Final = 0.8
-"""On a suspected link, a large command is sent only with this part of its timeout left."""
+"""On a suspected link, a large command is sent only with this part of its timeout left. With less,
+it would probably end with an unknown outcome."""
 
 _FREE_SHARE: Final = 0.2
 """A large command that takes less than this part of the timeout ends the suspicion."""
 
 _SUSPECTED_SECONDS: Final = 60.0
+"""Outlasts the longest pause, so that the client is still careful with the transfer after it."""
 
 _CAUSE: Final = "the link to the members is overloaded or too slow"
 
@@ -70,7 +73,7 @@ class FullLink:
         self._paused_until = -math.inf
         self._suspected_until = -math.inf
         self._loaded_until = -math.inf
-        """The deadline of the last call that was slow or refused. Then the load has ended."""
+        """The deadline of the last slow or refused call. A pause ends then, as the load is over."""
 
     def is_suspected(self, now: float) -> bool:
         """Return whether the link was full so recently that another member would not help."""
@@ -106,7 +109,7 @@ class FullLink:
 
     def note_failed(self, transfer: SlowTransfer, now: float) -> None:
         """Note that a call ends because its transfer was too slow. `note_ended` must follow."""
-        if transfer.seconds > self._timeout / 2:  # or else the call has only come late
+        if transfer.seconds > self._timeout / 2:  # otherwise the call only had little time left
             self._suspected_until = now + _SUSPECTED_SECONDS
 
     def note_ended(self, transfer: SlowTransfer, began: float, now: float, deadline: float) -> None:

@@ -41,12 +41,16 @@ _FIRST_ANSWER_BYTES: Final = 32 << 10
 """The guess for a client's first answers, of which two are then under way."""
 
 _NEWEST_SHARE: Final = 0.25
+"""The weight of the newest answer in the mean size. The mean follows a change in a few calls."""
 
 _FIRST_COUNT: Final = 16
-"""So many attempts begin at once. Even small ones would else fill a link that clients share."""
+"""At most so many attempts begin at once, because even small ones can fill a shared link."""
 
 _CAUTIOUS_SECONDS: Final = 10.0
+"""Windows begin small for this long after a silence. Calls with the default timeout end by then."""
+
 CAUTIOUS_COUNT: Final = 2
+"""The attempts in such a small window: one can use the link while the member serves the other."""
 
 
 class AnswerSize:
@@ -84,7 +88,7 @@ class MemberLoad:
         timeout: the usual seconds for a call.
         answer_size: decides how many queries are under way until their rate is known.
         silences: makes the windows begin small.
-        streams: the open streams, each of which can carry one more call than the connections.
+        streams: the open streams. Each allows one more attempt, beyond `CONNECTIONS_MAX`.
 
     Attributes:
         slow_answers: lets an attempt go on while the member answers those ahead of it.
@@ -147,7 +151,7 @@ class MemberLoad:
         return answer
 
     def _set_bounds(self, window: AdmissionQueue, now: float) -> None:
-        """Each attempt counts the same, because the size of its answer is not known."""
+        """Set a window's bounds. All attempts count the same, whatever their sizes."""
         most_count = CONNECTIONS_MAX + len(self._streams)
         first_count: float = _FIRST_COUNT
         least_count = most_count if window is self.requests else _FIRST_COUNT

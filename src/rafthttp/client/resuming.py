@@ -33,7 +33,8 @@ class Resuming:
         self._attempt_seconds = seconds
         self._limit = limit
         self._is_prolonged_below = limit.call_seconds - seconds / 2
-        """A member without a leader holds a command, too, but only for the time of an attempt."""
+        """A ticket counts as progress only once the call has less time left than this. A member
+        without a leader holds a command, too, but only for the time of an attempt."""
 
     def __enter__(self) -> Self:
         return self

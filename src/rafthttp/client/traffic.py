@@ -28,7 +28,7 @@ from rafthttp.raft.errors import ForwardError, Outcome, OverloadedError
 from rafthttp.raft.types import ServerAddress
 
 _REFUSAL_SECONDS: Final = 1.0
-"""A full link's refusal takes this long, because callers that repeat at once would fill it, too."""
+"""A refusal is delayed by up to this long, because callers that retry at once fill the link."""
 
 _Send: TypeAlias = Callable[[float], Awaitable[Any]]
 """Makes one attempt, with so many seconds."""
@@ -55,7 +55,7 @@ class Traffic:
         self._downlink = FullLink(timeout)
 
     def has_room(self, address: ServerAddress, call: Sendable) -> bool:
-        """Return whether a caller may make an attempt itself, past the member's window."""
+        """Return whether a caller may make an attempt itself, bypassing the member's window."""
         if address != LOCAL and self._link_for(call).is_suspected(time.monotonic()):
             return False
         if not call.is_query:
@@ -65,7 +65,7 @@ class Traffic:
         return expected_bytes < DIRECT_BYTES_MAX and not is_waiting
 
     def prepare(self, address: ServerAddress, call: Sendable, limit: AttemptLimit) -> None:
-        """Let an attempt outlast a backlog at its member, and report the size of its answer."""
+        """Let a command outlast a backlog at its member, or a query report its answer's size."""
         limit.slow_answers = self._loads[address].slow_answers
         if call.is_query:
             limit.on_answer_size = self._answer_size.note
@@ -94,6 +94,7 @@ class Traffic:
 
         Raises:
             OverloadedError: definite; the call cannot be served in time.
+            LateRequestError: the link is too slow for the command, which may still arrive.
             RaftError: as `send`.
         """
         self.prepare(address, call, limit)
@@ -144,7 +145,7 @@ class Traffic:
             now = time.monotonic()
             if not (is_last or link.is_suspected(now)):  # the link to the next may be faster
                 raise ForwardError(str(transfer), outcome=error.outcome) from None
-            if not can_shrink:  # or else a smaller window may be enough
+            if not can_shrink:  # otherwise a smaller window may be enough
                 link.note_failed(transfer, now)
             if call.is_query or Outcome.UNKNOWN not in (error.outcome, rounds.outcome):
                 raise FullLinkError.of(transfer) from None
@@ -154,7 +155,7 @@ class Traffic:
                 link.note_ended(transfer, began, time.monotonic(), deadline)
 
     def _is_slow_everywhere(self, address: ServerAddress, rounds: Rounds) -> bool:
-        """Note a slow link. Return whether the call has met only such links, and more than once."""
+        """Note a slow link. Return whether the call was slow before, and now at every member."""
         is_repeated = bool(rounds.slow_links)
         rounds.slow_links.add(address)
         return is_repeated and rounds.slow_links >= self._pools.keys() - {LOCAL}

@@ -35,7 +35,7 @@ class TaskRecords:
         self._cache = cache
         self._is_success = is_success
         self._unfinished: dict[str, bytes] = {}
-        """The last record from here by its key, if this process will probably store the next."""
+        """By key, the record that this process stored last, if it will probably store the next."""
 
     def store(
         self, key: str, record: bytes, ttl: Duration | None, state: str, *, is_retry: bool

@@ -14,7 +14,7 @@ from rafthttp.features.queues.operations import Prefetch
 GATHER_SECONDS: Final = 0.02
 """Acks may wait until this long after the previous update was sent.
 
-So they never wait for more than their turn if the cluster takes this long to answer.
+So if the cluster takes this long to answer an update, gathering adds no delay.
 """
 
 WAITING_ACKS_MAX: Final = 4

@@ -33,7 +33,7 @@ _CHECKS: Final = 8
 """A request that is being sent is checked so often in the time of one attempt."""
 
 _PROGRESS_SECONDS: Final = 1.0
-"""A member that holds a command says so more often than this."""
+"""A member that holds a command renews its ticket more often than this."""
 
 _SLOW_SECONDS: Final = 0.25
 """A quicker answer has not waited behind others."""
@@ -133,7 +133,7 @@ class AttemptLimit:
 
     @property
     def is_sending(self) -> bool:
-        """Whether a part of a watched request has not arrived. It is wasted if this is given up."""
+        """Whether a part of a watched request has not reached the member yet."""
         return self._count_sent is not None and self._count_sent() < self._request_bytes
 
     def transfer(self, *, is_answer: bool) -> SlowTransfer | None:

@@ -45,7 +45,7 @@ _SOON_SECONDS: Final = 0.5
 
 _RESERVE_LATENCIES: Final = 1.25
 _RESERVE_SECONDS_MIN: Final = 0.1
-"""A call that has waited is sent only with so much time left. Its outcome would else be unknown."""
+"""A call that has waited is sent only with so much time left. Less risks an unknown outcome."""
 
 _RATE_MARGIN_BURST: Final = 1.25
 _RATE_MARGIN_NEW: Final = 1.5

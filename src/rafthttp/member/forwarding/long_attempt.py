@@ -15,10 +15,10 @@ from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.support.tasks import start_task
 
 WORKING_SECONDS: Final = 2.0
-"""Each check that passes earns as long as a client waits for a silent member."""
+"""A passed check prolongs the attempt by this much: as long as a client waits in silence."""
 
 _CHECK_SECONDS: Final = 0.5
-"""The longest pause before a check."""
+"""The longest pause before a check, so that several checks fit into `WORKING_SECONDS`."""
 
 
 async def wait_while_working(

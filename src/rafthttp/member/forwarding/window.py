@@ -16,13 +16,13 @@ SAMPLE_SECONDS: Final = 0.25
 """The shortest time for which a rate is measured, and what the window adds to the latency."""
 
 _LATER_WAIT_SECONDS: Final = 0.9
-"""What the window adds instead if its commands wait again further on, as behind other senders."""
+"""Replaces `SAMPLE_SECONDS` in a window whose commands wait again later; see `feeds_log`."""
 
 _ROUND_TRIPS_MAX: Final = 4
 _SPARE_BYTES_MAX: Final = 8 << 20
 """A window has at most what is served in so many round trips, and so much more. A command under way
-is held several times, so a fast cluster would else need far more memory than a slow one. With fewer
-round trips, a disk that flushes many commands together would be idle."""
+is copied several times, so a fast cluster would otherwise need far more memory than a slow one.
+With fewer round trips, a disk that flushes many commands together would be idle."""
 
 _RATE_DECAY: Final = 0.9
 """What each sample leaves of the best rate so far, so that an election is no overload."""
@@ -48,15 +48,15 @@ class Window:
 
     Attributes:
         first_window_bytes: the window until a rate is known. The owner may change it.
-        window_bytes_min: a bound of the window, whatever the rate. The owner may change it.
-        window_bytes_max: the same.
+        window_bytes_min: the smallest window, whatever the rate. The owner may change it.
+        window_bytes_max: the largest window, whatever the rate. The owner may change it.
         overlaps: whether two commands of any size fit, so that one is sent while the other is
             written. The owner may change it.
         feeds_log: whether its commands go straight into the log, where each delays all others. If
             not, more are under way, so that every link on their way is busy. The owner may set it.
         arrived_at: when the last command came.
         moved_at: when a command last had its answer, or made progress.
-        answered_began: when the youngest command began that has had its answer.
+        answered_began: the latest time at which any answered command began.
     """
 
     def __init__(self) -> None:

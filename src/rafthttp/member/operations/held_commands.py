@@ -1,8 +1,8 @@
 """`HeldCommands`: lets a client's command keep its place here for longer than one attempt.
 
-A client leaves a member that is silent for 2 s. So a member that has not finished a command by then
-answers `HELD` with a ticket, and goes on. The client sends `Resume` with that ticket, which gets
-the result or `HELD` again. A command ends if its client goes, or does not ask again.
+A client leaves a member that is silent for 2 s. So a member that has not finished a command within
+half a second answers `HELD` with a ticket, and goes on. The client sends `Resume` with that ticket,
+which gets the result or `HELD` again. A command ends if its client goes, or does not ask again.
 
 This module only keeps the client informed. The admission and `MemberRequests.attempt` decide how
 long a command may take.
@@ -28,9 +28,10 @@ _FIRST_WAIT_SECONDS: Final = 0.5
 """The first ticket comes before a client begins to check the member that has its large command."""
 
 _TICKET_SIZE_BYTES: Final = 16
+"""So many random bytes match no ticket of another client, or of another member."""
 
 _RESUME_SECONDS_MIN: Final = 2.0
-"""A client has this long to ask again, or else twice the time that it has given its attempt."""
+"""A client has twice the time of its attempt to ask again, but at least this long."""
 
 
 class HeldCommands:

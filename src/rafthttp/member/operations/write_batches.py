@@ -2,7 +2,7 @@
 
 Each write has its own entry, number, timeout and place in the admission. It is answered as soon as
 its own attempt ends, and is withdrawn if its client goes before it is sent. A write that waits
-behind a backlog in the log gets a task after all, in which its member holds it for the client.
+behind a backlog in the log gets a task after all, in which the member holds it for its client.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from rafthttp.member.operations.held_commands import HeldCommands
 from rafthttp.raft.errors import RaftError
 
 _SWEEP_SECONDS: Final = 0.2
-"""A write goes on alone after one to two times this long."""
+"""A slow write gets a task after one to two times this long, in time for its first ticket."""
 
 _LONG_ATTEMPT_SECONDS_MIN: Final = 1.0
 """A client with shorter attempts would give up before the write is held."""

@@ -135,7 +135,7 @@ def send_at_once(transport: asyncio.BaseTransport) -> None:
 
 
 def drop_unsent_at_close(transport: asyncio.BaseTransport) -> None:
-    """Set `NO_LINGER`."""
+    """Make the close of a transport reset its connection, and drop the unsent bytes."""
     _set_options(transport, [NO_LINGER])
 
 

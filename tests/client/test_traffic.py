@@ -312,3 +312,24 @@ async def test_a_slow_write_is_refused_only_if_no_member_may_have_it(first_outco
             await client.write(bytes(LARGE))
     assert caught.value.outcome is first_outcome
     assert ("Nothing was done" in str(caught.value)) == (first_outcome is Outcome.DEFINITE)
+
+
+@pytest.mark.parametrize("first_outcome", Outcome)
+@in_virtual_time
+async def test_a_large_write_fails_over_after_its_link_was_full(first_outcome, monkeypatch):
+    monkeypatch.setattr(full_link.random, "uniform", lambda *_: 0)  # no pause
+    serve = serve_over_slow_link
+    async with client_of(lambda *arguments: serve(*arguments)) as client:
+        with pytest.raises(TimedOutError, match="link"):
+            await client.write(bytes(LARGE))
+        asked = []
+
+        async def serve(address, _request, seconds):
+            asked.append(address)
+            if len(asked) > 1:
+                return b"done"
+            await asyncio.sleep(seconds)
+            raise ForwardError("no answer", outcome=first_outcome) from TimeoutError()
+
+        assert await client.write(bytes(LARGE)) == b"done"
+        assert set(asked) == {FIRST, SECOND}

@@ -262,8 +262,11 @@ class CallConnection:
 
     def _note_silence(self, seconds: float, limit: AttemptLimit) -> ForwardError:
         if limit.is_sending:
-            with suppress(OSError):  # it has been closed meanwhile
+            try:
                 self._socket.setsockopt(*NO_LINGER)
+            except OSError as failure:  # macOS refuses options once the connection has ended
+                if failure.errno is None:
+                    raise
         error = self._note_cut(f"no answer within {seconds:.3g} s")
         error.__cause__ = TimeoutError()
         return error

@@ -31,9 +31,9 @@ for all clients. So a third of them then use the link."""
 _PAUSE_SECONDS_MAX: Final = 30.0
 """Keeps one very slow transfer from blocking large calls for minutes."""
 
-_FRESH_SHARE: Final = 0.8
+_FRESH_SHARE: Final = 0.75
 """On a suspected link, a large command is sent only with this part of its timeout left. With less,
-it would probably end with an unknown outcome."""
+it would probably end with an unknown outcome. One silent member takes less of the default."""
 
 _FREE_SHARE: Final = 0.2
 """A large command that takes less than this part of the timeout ends the suspicion."""

@@ -129,6 +129,8 @@ class Traffic:
             if call.is_query:
                 limit.answer_bytes_max = link.size_bytes_max(began)
                 return await send(seconds)
+            if rounds.outcome is Outcome.UNKNOWN:  # a refusal could no longer be definite
+                return await send(seconds)
             with link.sending(call.size_bytes, began, deadline):
                 return await send(seconds)
         except AnswerTooLargeError:

@@ -333,3 +333,13 @@ async def test_a_large_write_fails_over_after_its_link_was_full(first_outcome, m
 
         assert await client.write(bytes(LARGE)) == b"done"
         assert set(asked) == {FIRST, SECOND}
+
+
+@in_virtual_time
+async def test_a_burst_to_a_distant_member_begins_on_all_connections():
+    async with client_of(lambda _a, _r, seconds: answer_after(0.1, seconds)) as client:
+        await client.read()
+        await asyncio.sleep(2)
+        began = now()
+        await asyncio.gather(*(client.read() for _ in range(3 * 64)))
+        assert now() - began == pytest.approx(3 * 0.1, abs=0.01)

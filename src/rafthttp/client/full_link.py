@@ -2,9 +2,9 @@
 
 A window limits one client, and lets at least one call go on. If many clients share a link, even
 that can be too much: each transfer is then too slow, and none completes. So a client whose transfer
-was too slow at every member pauses: for a random time it refuses similar ones, and others get the
-link. The link is then *suspected* for a minute: the client also pauses after each transfer that
-needs over half of the timeout.
+was too slow at every member pauses: for a random time it refuses what that rate cannot carry, and
+others get the link. The link is then *suspected* for a minute: if it proves to be shared, the
+client also pauses after each transfer that needs over half of the timeout.
 
 Smaller calls go on. Only the member knows an answer's size, so a query carries the size limit.
 """
@@ -21,8 +21,14 @@ from typing import Final
 from rafthttp.http.outgoing.attempt_limit import SlowTransfer
 from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 
+_FITTING_SHARE: Final = 0.95
+"""A transfer fits if it needs this part of the timeout. The rest is for its other steps."""
+
 _SIMILAR_SHARE: Final = 0.5
-"""A transfer is similar to the slow one if it has more than this part of its bytes."""
+"""After a slow transfer that has fitted, a pause refuses those with over this part of its bytes."""
+
+_SHARED_FACTOR: Final = 1.25
+"""Other clients use the link, too, if a transfer is this much faster than the one that failed."""
 
 _PAUSE_FACTOR: Final = 4
 """A pause lasts up to so many times the slow transfer, which lasts about as long as the link needs
@@ -70,6 +76,8 @@ class FullLink:
         self._timeout = timeout
         self._is_sending = False
         self._transfer: SlowTransfer | None = None
+        """The one that has begun the last pause."""
+        self._failed_bytes_a_second = 0.0
         self._paused_until = -math.inf
         self._suspected_until = -math.inf
         self._loaded_until = -math.inf
@@ -81,19 +89,28 @@ class FullLink:
 
     def size_bytes_max(self, now: float) -> int | None:
         """Return the size of the largest transfer that may begin now, or None for any."""
-        if self._transfer is None or now >= min(self._paused_until, self._loaded_until):
+        if now >= min(self._paused_until, self._loaded_until):
             return None
-        return int(_SIMILAR_SHARE * self._transfer.size_bytes)
+        return self._small_bytes_max()
+
+    def _small_bytes_max(self) -> int | None:
+        """Return the largest size that is not held back. All that fits the slow rate goes on."""
+        transfer = self._transfer
+        if transfer is None:
+            return None
+        if transfer.seconds > self._timeout:
+            return int(_FITTING_SHARE * self._timeout * transfer.bytes_a_second)
+        return int(_SIMILAR_SHARE * transfer.size_bytes)
 
     @contextmanager
     def sending(self, size_bytes: int, now: float, deadline: float) -> Generator[None]:
         """Count a command with this deadline as under way, or raise `FullLinkError`.
 
-        A command that is too slow gets an unknown outcome. So on a suspected link, similar ones go
+        A command that is too slow gets an unknown outcome. So on a suspected link, large ones go
         one at a time, and only with most of their timeout left.
         """
-        transfer = self._transfer if self.is_suspected(now) else None
-        if transfer is None or size_bytes <= _SIMILAR_SHARE * transfer.size_bytes:
+        small_bytes_max = self._small_bytes_max() if self.is_suspected(now) else None
+        if small_bytes_max is None or size_bytes <= small_bytes_max:
             yield
             return
         is_late = deadline - now < _FRESH_SHARE * self._timeout
@@ -107,16 +124,25 @@ class FullLink:
         if time.monotonic() - now < _FREE_SHARE * self._timeout:
             self._suspected_until = -math.inf
 
-    def note_failed(self, transfer: SlowTransfer, now: float) -> None:
-        """Note that a call ends because its transfer was too slow. `note_ended` must follow."""
+    def note_failed(self, transfer: SlowTransfer, now: float, deadline: float) -> None:
+        """Note that a call with this deadline ends because its transfer was too slow."""
         if transfer.seconds > self._timeout / 2:  # otherwise the call only had little time left
             self._suspected_until = now + _SUSPECTED_SECONDS
+            self._failed_bytes_a_second = transfer.bytes_a_second
+            self._pause(transfer, transfer.seconds, now, deadline)
 
-    def note_ended(self, transfer: SlowTransfer, began: float, now: float, deadline: float) -> None:
-        """Note the end of an attempt with this transfer, for a call with this deadline."""
-        seconds = max(transfer.seconds, now - began)
+    def note_served(
+        self, transfer: SlowTransfer, began: float, now: float, deadline: float
+    ) -> None:
+        """Note that an attempt with this transfer has succeeded, for a call with this deadline."""
+        seconds = now - began
         if seconds <= self._timeout / 2 or not self.is_suspected(now):
             return
+        # If the rate has stayed the same, no other client has made room, and none needs it.
+        if transfer.bytes_a_second > _SHARED_FACTOR * self._failed_bytes_a_second:
+            self._pause(transfer, seconds, now, deadline)
+
+    def _pause(self, transfer: SlowTransfer, seconds: float, now: float, deadline: float) -> None:
         if self.size_bytes_max(now) is None:
             self._transfer = transfer
             pause_max = min(_PAUSE_FACTOR * seconds, _PAUSE_SECONDS_MAX)

@@ -15,6 +15,7 @@ import math
 from collections.abc import Awaitable, Callable, Sized
 from typing import Any, Final
 
+from rafthttp.client.attempts import DIRECT_BYTES_MAX
 from rafthttp.client.invocation import Sendable
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, SlowAnswers
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
@@ -45,6 +46,9 @@ _NEWEST_SHARE: Final = 0.25
 
 _FIRST_COUNT: Final = 16
 """At most so many attempts begin at once, because even small ones can fill a shared link."""
+
+_DISTANT_SECONDS: Final = 0.02
+"""From this round trip on, windows begin wide, because the steps would delay a burst too much."""
 
 _CAUTIOUS_SECONDS: Final = 10.0
 """Windows begin small for this long after a silence. Calls with the default timeout end by then."""
@@ -101,8 +105,8 @@ class MemberLoad:
         self.slow_answers = SlowAnswers()
         self.requests = AdmissionQueue(timeout, _OTHERS)
         self._commands = AdmissionQueue(timeout, _OTHERS)
-        self._queries = AdmissionQueue(timeout, _QUERIES)
-        self._stale_queries = AdmissionQueue(timeout, _QUERIES)
+        self._queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
+        self._stale_queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
         self._commands.feeds_log = False
         for window in (self._queries, self._stale_queries):
             window.overlaps = False
@@ -135,7 +139,7 @@ class MemberLoad:
         if not window.enter(SIZE_BYTES_MIN, began):
             seconds = await window.wait_while_moving(SIZE_BYTES_MIN, seconds, limit)
             began = clock()
-        limit.on_progress = (*limit.on_progress, window.note_progress)
+        limit.on_progress = window.note_progress
         try:
             answer = await attempt(seconds)
         except BaseException as error:
@@ -153,12 +157,12 @@ class MemberLoad:
     def _set_bounds(self, window: AdmissionQueue, now: float) -> None:
         """Set a window's bounds. All attempts count the same, whatever their sizes."""
         most_count = CONNECTIONS_MAX + len(self._streams)
-        first_count: float = _FIRST_COUNT
+        is_distant = _DISTANT_SECONDS <= self.slow_answers.quickest_seconds < math.inf
+        first_count: float = most_count if is_distant else _FIRST_COUNT
         least_count = most_count if window is self.requests else _FIRST_COUNT
         if window is self._queries or window is self._stale_queries:
-            first_count = min(
-                first_count, FIRST_WINDOW_BYTES / max(self._answer_size.size_bytes, 1)
-            )
+            first_bytes = DIRECT_BYTES_MAX if is_distant else FIRST_WINDOW_BYTES
+            first_count = min(first_count, first_bytes / max(self._answer_size.size_bytes, 1))
             least_count = 0
         if now < self._silences.cautious_until and window is not self.requests:
             first_count = min(first_count, CAUTIOUS_COUNT)

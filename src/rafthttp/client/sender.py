@@ -661,8 +661,6 @@ class Sender:
                 limit.check_member = partial(self.check_member, address)
             if not pending.has_caller:
                 return await send(seconds)
-            if not call.is_query:
-                limit.on_progress = (self.admission.queue_for(call.size_bytes).note_progress,)
             return await self.traffic.send_call(address, call, send, seconds, rounds, limit)
 
     async def _send_in_known_form(

@@ -128,11 +128,12 @@ class Traffic:
         try:
             if call.is_query:
                 limit.answer_bytes_max = link.size_bytes_max(began)
-                return await send(seconds)
-            if rounds.outcome is Outcome.UNKNOWN:  # a refusal could no longer be definite
-                return await send(seconds)
-            with link.sending(call.size_bytes, began, deadline):
-                return await send(seconds)
+                answer = await send(seconds)
+            elif rounds.outcome is Outcome.UNKNOWN:  # a refusal could no longer be definite
+                answer = await send(seconds)
+            else:
+                with link.sending(call.size_bytes, began, deadline):
+                    answer = await send(seconds)
         except AnswerTooLargeError:
             raise link.refuse(deadline) from None
         except ForwardError as error:
@@ -141,20 +142,20 @@ class Traffic:
                 raise
             if not limit.is_too_slow:
                 if limit.call_seconds < PACE.attempt_min:  # it has left the member too little time
-                    link.note_failed(transfer, time.monotonic())
+                    link.note_failed(transfer, time.monotonic(), deadline)
                 raise
             is_last = limit.call_seconds < seconds or self._is_slow_everywhere(address, rounds)
             now = time.monotonic()
             if not (is_last or link.is_suspected(now)):  # the link to the next may be faster
                 raise ForwardError(str(transfer), outcome=error.outcome) from None
             if not can_shrink:  # otherwise a smaller window may be enough
-                link.note_failed(transfer, now)
+                link.note_failed(transfer, now, deadline)
             if call.is_query or Outcome.UNKNOWN not in (error.outcome, rounds.outcome):
                 raise FullLinkError.of(transfer) from None
             raise LateRequestError.of(transfer) from None
-        finally:
-            if (transfer := limit.transfer(is_answer=call.is_query)) is not None:
-                link.note_ended(transfer, began, time.monotonic(), deadline)
+        if (transfer := limit.transfer(is_answer=call.is_query)) is not None:
+            link.note_served(transfer, began, time.monotonic(), deadline)
+        return answer
 
     def _is_slow_everywhere(self, address: ServerAddress, rounds: Rounds) -> bool:
         """Note a slow link. Return whether the call was slow before, and now at every member."""

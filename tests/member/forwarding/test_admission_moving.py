@@ -160,3 +160,25 @@ async def test_cancellations_at_any_moment_leave_no_place_taken(seed):
     await asyncio.wait(calls)
     assert all(call.cancelled() or call.result() for call in calls)
     assert disk.counts == (0, 0, 0)
+
+
+@in_virtual_time
+async def test_progress_without_any_success_is_an_outage_and_no_overload():
+    disk = Disk(0.25, hangs_at=0)
+
+    async def report_progress():
+        while True:
+            await asyncio.sleep(0.5)
+            disk.queue.note_progress(now())  # as a member without a leader does by its errors
+
+    reporting = asyncio.create_task(report_progress())
+    ends = await disk.burst(10)
+    reporting.cancel()
+    assert [type(error) for error, _ in ends[2:]] == [TimedOutError] * 8
+
+
+@in_virtual_time
+async def test_a_burst_may_use_most_of_a_short_timeout():
+    disk = Disk(0.005)
+    ends = await asyncio.gather(*(disk.call(number, timeout=2) for number in range(360)))
+    assert [error for error, _ in ends] == [None] * 360  # they take 1.8 s

@@ -44,9 +44,11 @@ class SlowAnswers:
 
     Attributes:
         latest: When a slow answer, or a part of it, arrived, and when its request had left.
+        quickest_seconds: The shortest time until an answer began, which is about a round trip.
     """
 
     latest = (-math.inf, -math.inf)
+    quickest_seconds = math.inf
 
 
 class SlowTransfer(NamedTuple):
@@ -56,6 +58,11 @@ class SlowTransfer(NamedTuple):
     size_bytes: int
     seconds: float
     """How long all of it takes at its rate so far."""
+
+    @property
+    def bytes_a_second(self) -> float:
+        """Its rate."""
+        return self.size_bytes / max(self.seconds, TIMER_ERROR_SECONDS)
 
     def __str__(self) -> str:
         what = "an answer" if self.is_answer else "a request"
@@ -85,7 +92,7 @@ class AttemptLimit:
         on_receiving: Gets the size so far of an answer that arrives fast enough. With it, no caller
             waits, and an answer that keeps the least rate may take longer than `call_seconds`.
         on_answer_size: Gets the size of each answer, as soon as that is known.
-        on_progress: Each function gets the time of each progress that prolongs the attempt.
+        on_progress: Gets the time of each progress that prolongs the attempt.
         answer_bytes_max: The member refuses a query whose answer is larger.
         slow_answers: Those of the same member to the same client.
         outlasts_backlog: Whether the client stays for as long as the member holds its command. The
@@ -96,7 +103,7 @@ class AttemptLimit:
     check_member: Callable[[AttemptLimit], object] | None = None
     on_receiving: Callable[[int], object] | None = None
     on_answer_size: Callable[[int], object] | None = None
-    on_progress: tuple[Callable[[float], object], ...] = ()
+    on_progress: Callable[[float], object] | None = None
     slow_answers: SlowAnswers | None = None
     answer_bytes_max: int | None = None
     outlasts_backlog = False
@@ -233,8 +240,11 @@ class AttemptLimit:
 
     def _note_answering(self) -> float:
         now = self._clock()
-        if self.slow_answers is not None and now - self._began >= _SLOW_SECONDS:
-            self.slow_answers.latest = (now, self._began)
+        if (answers := self.slow_answers) is not None:
+            seconds = now - self._began
+            if seconds >= _SLOW_SECONDS:
+                answers.latest = (now, self._began)
+            answers.quickest_seconds = min(answers.quickest_seconds, seconds)
         return now
 
     def _check_calls_ahead(self) -> None:
@@ -287,8 +297,8 @@ class AttemptLimit:
 
     def _report_progress(self, progress_at: float) -> None:
         self._progress_at = max(self._progress_at, progress_at)
-        for report in self.on_progress:
-            report(progress_at)
+        if self.on_progress is not None:
+            self.on_progress(progress_at)
 
 
 _OF_TASK: Final = ContextVar[tuple[int, AttemptLimit] | None]("rafthttp_attempt", default=None)

@@ -43,6 +43,9 @@ SIZE_BYTES_MIN: Final = 1 << 10
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
 
+_PATIENT_SHARE: Final = 0.9
+"""The part of its call's time that an attempt may wait while the queue moves."""
+
 _RESERVE_LATENCIES: Final = 1.25
 _RESERVE_SECONDS_MIN: Final = 0.1
 """A call that has waited is sent only with so much time left. Less risks an unknown outcome."""
@@ -147,10 +150,16 @@ class CommandAdmission:
 
 
 class AdmissionQueue(Window):
-    """The commands of similar size. Those that do not fit into the window wait in order."""
+    """The commands of similar size. Those that do not fit into the window wait in order.
 
-    def __init__(self, timeout: float, wording: Wording = _COMMANDS) -> None:
+    With `is_harmless`, they are queries, which risk no unknown outcome if they are sent late.
+    """
+
+    def __init__(
+        self, timeout: float, wording: Wording = _COMMANDS, *, is_harmless: bool = False
+    ) -> None:
         super().__init__()
+        self._is_harmless = is_harmless
         self._wording = wording
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
@@ -177,13 +186,14 @@ class AdmissionQueue(Window):
             The seconds that are left for the attempt.
         """
         loop = asyncio.get_running_loop()
-        call_patience = _patience(limit.call_seconds)
         now = loop.time()
-        # Calls with the same timeout must count as equally patient.
-        patience = math.ceil(call_patience) if math.isfinite(call_patience) else call_patience
+        patience = _PATIENT_SHARE * limit.call_seconds
+        if math.isfinite(patience):  # calls with the same timeout must count as equally patient
+            patience = math.ceil(patience)
         waiter = _Waiter(size, now, patience, now + limit.call_seconds)
         check = partial(self._check_progress, seconds, limit)
-        await self._wait_for_turn(waiter, min(seconds, call_patience), check, fits=fits)
+        first_check = min(seconds, limit.call_seconds / 2)
+        await self._wait_for_turn(waiter, first_check, check, fits=fits)
         now = loop.time()
         seconds_left = max(waiter.since, self.moved_at) + seconds - now
         if seconds_left < seconds / 2 or limit.call_seconds <= 0:
@@ -260,10 +270,8 @@ class AdmissionQueue(Window):
             turn, waiter = next(iter(self._waiting.items()))
             if not self._has_room(waiter.size):
                 return
-            if (
-                now > self._last_chance(waiter, waiter.deadline, now)
-                and self.moved_at > waiter.since
-            ):
+            is_late = now > self._last_chance(waiter, waiter.deadline, now)
+            if is_late and not self._is_silent(waiter, now):
                 self._end_wait(turn, self._overloaded_error())
                 self._note_overload(waiter.patience, now)
                 continue
@@ -300,7 +308,7 @@ class AdmissionQueue(Window):
         next_check = min(silent_at, self._last_chance(waiter, now + limit.call_seconds, now))
         if next_check > now + TIMER_ERROR_SECONDS:
             self._timeouts.add(turn, next_check, partial(self._check_progress, seconds, limit))
-        elif next_check == silent_at or self.moved_at <= waiter.since:
+        elif next_check == silent_at or self._is_silent(waiter, now):
             self._end_wait(turn, self._timed_out_error(now - waiter.since))
         else:
             self._end_wait(turn, self._overloaded_error())
@@ -325,10 +333,11 @@ class AdmissionQueue(Window):
         left_bytes = self.waiting_bytes + self.under_way_bytes / 2
         has_ended = self.arrived_at < (waiter.since + now) / 2
         servable_bytes = _RATE_MARGIN_BURST * self._bytes_a_second * (deadline - now)
-        return has_ended and left_bytes <= servable_bytes
+        return has_ended and (self._is_harmless or left_bytes <= servable_bytes)
 
     def _is_silent(self, waiter: _Waiter, now: float) -> bool:
-        return self.moved_at <= max(now - LATENCY_SECONDS_MAX, waiter.since)
+        """Return whether no commands succeed. That is an outage, even if a member answers."""
+        return self._served_at <= max(now - LATENCY_SECONDS_MAX - 2 * self._latency, waiter.since)
 
     def _is_overloaded(self, now: float) -> bool:
         return now - self._refused_at < max(LATENCY_SECONDS_MAX, self._latency)

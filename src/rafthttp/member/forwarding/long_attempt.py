@@ -57,7 +57,7 @@ async def wait_while_working(
     except TimeoutError:
         if not silence.expired():
             raise
-        text = "the command was sent on, but the member reaches no quorum, or applies no commands"
+        text = "the command was sent on, and the member has no sign that the cluster works on it"
         raise TimedOutError(text, outcome=Outcome.UNKNOWN) from None
     finally:
         first_check.cancel()

@@ -156,7 +156,11 @@ class Window:
         if not self._was_full:  # a burst begins, and a fast cluster shows its rate at once
             seconds = max(now - min(began, self._sample_began), SAMPLE_SECONDS / 16)
             served_bytes *= max(SAMPLE_SECONDS / seconds, 1)
-        window = self._limit_window(served_bytes, served_bytes / SAMPLE_SECONDS)
+        window_seconds = SAMPLE_SECONDS
+        if not (self.feeds_log or self._was_full) and now - began < SAMPLE_SECONDS:
+            window_seconds = _LATER_WAIT_SECONDS  # each step costs a distant client a round trip
+        rate = served_bytes / SAMPLE_SECONDS
+        window = self._limit_window(rate * window_seconds, rate)
         self._set_window(max(self._window_bytes, window))
 
     def _measure_rate(self, last_size: int, now: float) -> float:

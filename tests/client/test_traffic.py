@@ -150,6 +150,7 @@ PASSING = {
 async def test_renewals_probes_and_stale_queries_pass_full_windows(kind):
     delay_seconds = 100
     async with client_of(lambda _, __, seconds: answer_after(delay_seconds, seconds)) as client:
+        client.sender.traffic._answer_size.note(100)
         for _ in range(70):
             client.read()
             client.write()
@@ -226,9 +227,10 @@ async def test_a_callers_own_query_does_not_overtake_those_that_wait():
     query = Invocation(Tally.echo, (b"",), {}, None)
     async with client_of(serve_in_turn(0.1)) as client:
         has_room = client.sender.traffic.has_room
-        reads = [client.read() for _ in range(5)]
+        client.sender.traffic._answer_size.note(100)
+        reads = [client.read() for _ in range(20)]
         await asyncio.sleep(0.05)
-        assert len(client.attempts) < 5
+        assert len(client.attempts) < 20
         assert (has_room(FIRST, query), has_room(SECOND, query)) == (False, True)
         await asyncio.gather(*reads)
         assert has_room(FIRST, query)
@@ -343,3 +345,42 @@ async def test_a_burst_to_a_distant_member_begins_on_all_connections():
         began = now()
         await asyncio.gather(*(client.read() for _ in range(3 * 64)))
         assert now() - began == pytest.approx(3 * 0.1, abs=0.01)
+
+
+@in_virtual_time
+async def test_a_small_answer_overtakes_large_ones_and_a_large_query_is_tried_only_once():
+    serve_large = serve_in_turn(0.5)
+    kept_back = []
+
+    async def serve(address, request, seconds):
+        if not has(request, b"large"):
+            return b"done"
+        if find_limit().answer_bytes_max is not None:
+            kept_back.append(request)
+            raise AnswerTooLargeError("412", outcome=Outcome.DEFINITE)
+        find_limit().on_answer_size(LARGE)
+        return await serve_large(address, request, seconds)
+
+    async with client_of(serve) as client:
+        pages = [client.read(b"large") for _ in range(10)]
+        await asyncio.sleep(1.1)
+        async with asyncio.timeout(0.01):
+            assert await client.read(b"small") == b"done"
+        assert await asyncio.gather(*pages) == [b"done"] * 10
+    assert len(kept_back) == 1
+
+
+@in_virtual_time
+async def test_a_full_window_does_not_refuse_a_command_that_may_be_applied():
+    async def refuse(*_):
+        raise OverloadedError("too much")
+
+    async with client_of(refuse) as client:
+        load = client.sender.traffic._loads[FIRST]
+        load.requests.enter = lambda *_: False
+        load.requests.wait_while_moving = refuse
+        limit = find_limit()
+        with pytest.raises(OverloadedError):
+            await load.run(load.requests, None, ATTEMPT, limit)
+        with pytest.raises(TimedOutError):  # callers take the other class for definite
+            await load.run(load.requests, None, ATTEMPT, limit, Outcome.UNKNOWN)

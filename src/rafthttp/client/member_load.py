@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import Awaitable, Callable, Sized
 from typing import Any, Final
 
@@ -25,7 +26,7 @@ from rafthttp.member.forwarding.admission import (
     Wording,
 )
 from rafthttp.member.forwarding.window import FIRST_WINDOW_BYTES
-from rafthttp.raft.errors import ForwardError, is_caused_by
+from rafthttp.raft.errors import ForwardError, Outcome, OverloadedError, TimedOutError, is_caused_by
 
 _QUERIES: Final = Wording(
     "query",
@@ -41,14 +42,17 @@ _OTHERS: Final = Wording(
 _FIRST_ANSWER_BYTES: Final = 32 << 10
 """The guess for a client's first answers, of which two are then under way."""
 
+SMALL_ANSWER_BYTES_MAX: Final = 8 << 10
+"""Such an answer takes a few packets, so it may overtake larger ones."""
+
+_LARGE_SECONDS: Final = 10.0
+"""A large answer arrives within the default timeout."""
+
 _NEWEST_SHARE: Final = 0.25
 """The weight of the newest answer in the mean size. The mean follows a change in a few calls."""
 
 _FIRST_COUNT: Final = 16
 """At most so many attempts begin at once, because even small ones can fill a shared link."""
-
-_DISTANT_SECONDS: Final = 0.02
-"""From this round trip on, windows begin wide, because the steps would delay a burst too much."""
 
 _CAUTIOUS_SECONDS: Final = 10.0
 """Windows begin small for this long after a silence. Calls with the default timeout end by then."""
@@ -63,11 +67,19 @@ class AnswerSize:
     def __init__(self) -> None:
         self.size_bytes: float = _FIRST_ANSWER_BYTES
         self._share = 1.0
+        self._large_at = -math.inf
 
     def note(self, size_bytes: int) -> None:
         """Note the size of an answer that has arrived, or has begun to arrive."""
         self.size_bytes += self._share * (size_bytes - self.size_bytes)
         self._share = _NEWEST_SHARE
+        if size_bytes > SMALL_ANSWER_BYTES_MAX:
+            self._large_at = time.monotonic()
+
+    def has_been_large(self) -> bool:
+        """Return whether a large answer may still be arriving."""
+        is_usual = self.size_bytes > SMALL_ANSWER_BYTES_MAX
+        return is_usual or time.monotonic() - self._large_at < _LARGE_SECONDS
 
 
 class Silences:
@@ -95,6 +107,7 @@ class MemberLoad:
         streams: the open streams. Each allows one more attempt, beyond `CONNECTIONS_MAX`.
 
     Attributes:
+        is_distant: whether windows begin wide, because each step would cost a long round trip.
         slow_answers: lets an attempt go on while the member answers those ahead of it.
         requests: the window for requests without a number.
     """
@@ -102,15 +115,20 @@ class MemberLoad:
     def __init__(
         self, timeout: float, answer_size: AnswerSize, silences: Silences, streams: Sized = ()
     ) -> None:
+        self.is_distant = False
         self.slow_answers = SlowAnswers()
         self.requests = AdmissionQueue(timeout, _OTHERS)
         self._commands = AdmissionQueue(timeout, _OTHERS)
         self._queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
         self._stale_queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
-        self._commands.feeds_log = False
-        for window in (self._queries, self._stale_queries):
-            window.overlaps = False
+        self._small_queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
+        self._small_stale_queries = AdmissionQueue(timeout, _QUERIES, is_harmless=True)
+        self._queries.overlaps = False
+        self._stale_queries.overlaps = False
+        small_windows = (self._small_queries, self._small_stale_queries)
+        for window in (self._commands, self._queries, self._stale_queries, *small_windows):
             window.feeds_log = False
+            window.is_of_client = True
         self._answer_size = answer_size
         self._silences = silences
         self._streams = streams
@@ -121,14 +139,21 @@ class MemberLoad:
             return self._commands
         return self._stale_queries if call.is_stale else self._queries
 
+    def small_window_for(self, query: Sendable) -> AdmissionQueue:
+        """Return the window for a query that the member answers only if the answer is small."""
+        return self._small_stale_queries if query.is_stale else self._small_queries
+
     async def run(
         self,
         window: AdmissionQueue,
         attempt: Callable[[float], Awaitable[Any]],
         seconds: float,
         limit: AttemptLimit,
+        outcome: Outcome = Outcome.DEFINITE,
     ) -> Any:
         """Wait until there is room, and return `await attempt(seconds_left)`.
+
+        If the `outcome` of the earlier attempts is unknown, a refusal only ends this attempt.
 
         Raises:
             OverloadedError, TimedOutError: definite, unless `attempt` has raised it.
@@ -137,7 +162,13 @@ class MemberLoad:
         began = clock()
         self._set_bounds(window, began)
         if not window.enter(SIZE_BYTES_MIN, began):
-            seconds = await window.wait_while_moving(SIZE_BYTES_MIN, seconds, limit)
+            try:
+                seconds = await window.wait_while_moving(SIZE_BYTES_MIN, seconds, limit)
+            except OverloadedError:
+                if outcome is Outcome.DEFINITE:
+                    raise
+                text = "the client had no room to send the command again"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE) from None
             began = clock()
         limit.on_progress = window.note_progress
         try:
@@ -157,11 +188,10 @@ class MemberLoad:
     def _set_bounds(self, window: AdmissionQueue, now: float) -> None:
         """Set a window's bounds. All attempts count the same, whatever their sizes."""
         most_count = CONNECTIONS_MAX + len(self._streams)
-        is_distant = _DISTANT_SECONDS <= self.slow_answers.quickest_seconds < math.inf
-        first_count: float = most_count if is_distant else _FIRST_COUNT
+        first_count: float = most_count if self.is_distant else _FIRST_COUNT
         least_count = most_count if window is self.requests else _FIRST_COUNT
         if window is self._queries or window is self._stale_queries:
-            first_bytes = DIRECT_BYTES_MAX if is_distant else FIRST_WINDOW_BYTES
+            first_bytes = DIRECT_BYTES_MAX if self.is_distant else FIRST_WINDOW_BYTES
             first_count = min(first_count, first_bytes / max(self._answer_size.size_bytes, 1))
             least_count = 0
         if now < self._silences.cautious_until and window is not self.requests:

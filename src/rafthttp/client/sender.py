@@ -204,7 +204,7 @@ class Sender:
         )
         self.numbering = SharedNumbering()
         self.admission = CommandAdmission(self.timeout)
-        self.admission.set_feeds_log(feeds_log=False)
+        self.admission.set_of_client()
         self.traffic = Traffic(self.timeout, self._pools)
         self.direct_calls: set[Sendable] = set()
         self._repetition_budget = asyncio.Semaphore(_REPEATING_MAX)

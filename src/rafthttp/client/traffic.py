@@ -2,13 +2,18 @@
 
 It has the windows of each member (`member_load.py`), and what the client knows of its link
 (`full_link.py`). It makes no attempt itself, and chooses no member.
+
+The size of an answer is not known in advance. So while large answers are slow, a query is first
+sent past them, with a limit for its answer. If that is too large, the query waits with the others.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -17,18 +22,35 @@ from rafthttp.client.attempts import (
     PACE,
     AnswerTooLargeError,
     Rounds,
+    body_of,
 )
 from rafthttp.client.full_link import FullLink, FullLinkError, LateRequestError
 from rafthttp.client.invocation import Sendable
-from rafthttp.client.member_load import CAUTIOUS_COUNT, AnswerSize, MemberLoad, Silences
+from rafthttp.client.member_load import (
+    CAUTIOUS_COUNT,
+    SMALL_ANSWER_BYTES_MAX,
+    AnswerSize,
+    MemberLoad,
+    Silences,
+)
 from rafthttp.client.order import LOCAL
 from rafthttp.client.pool import Pool
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
+from rafthttp.member.forwarding.admission import AdmissionQueue
 from rafthttp.raft.errors import ForwardError, Outcome, OverloadedError
 from rafthttp.raft.types import ServerAddress
 
 _REFUSAL_SECONDS: Final = 1.0
 """A refusal is delayed by up to this long, because callers that retry at once fill the link."""
+
+_DISTANT_SECONDS: Final = 0.02
+"""With a shorter round trip, the steps in which a window widens hardly delay a burst."""
+
+_QUICK_SECONDS: Final = 0.25
+"""While answers take less, a second request for a large one would cost more than the wait."""
+
+_LARGE_QUERIES_MAX: Final = 4096
+"""So many are remembered. To forget one costs a small request."""
 
 _Send: TypeAlias = Callable[[float], Awaitable[Any]]
 """Makes one attempt, with so many seconds."""
@@ -51,6 +73,8 @@ class Traffic:
             for address, pool in pools.items()
         }
         self._loads[LOCAL] = MemberLoad(timeout, self._answer_size, Silences())
+        self._large_queries: set[int] = set()
+        """Their answers have been too large to overtake others."""
         self._uplink = FullLink(timeout)
         self._downlink = FullLink(timeout)
 
@@ -99,18 +123,63 @@ class Traffic:
         """
         self.prepare(address, call, limit)
         load = self._loads[address]
+        load.is_distant = address != LOCAL and self._is_distant(call)
         window = load.window_for(call)
         began = asyncio.get_running_loop().time()
-        if address != LOCAL:
-            send = partial(self._send_over_link, address, call, send, rounds, limit)
         try:
-            return await load.run(window, send, seconds, limit)
+            if call.is_query and self._may_overtake(call, window, began):
+                with suppress(AnswerTooLargeError):
+                    return await self._send_if_small(load, call, send, seconds, limit)
+                seconds = min(seconds, max(limit.call_seconds, PACE.attempt_min))
+            if address != LOCAL:
+                send = partial(self._send_over_link, address, call, send, rounds, limit)
+            return await load.run(window, send, seconds, limit, rounds.outcome)
         except FullLinkError as error:
             await asyncio.sleep(min(_REFUSAL_SECONDS, limit.call_seconds / 2))
             raise OverloadedError(str(error)) from None
         except asyncio.CancelledError:
             rounds.was_moving = window.moved_at > began
             raise
+
+    def _is_distant(self, call: Sendable) -> bool:
+        """Return whether all answers from other hosts were slow, and not for a full link."""
+        quickest_seconds = min(
+            load.slow_answers.quickest_seconds
+            for address, load in self._loads.items()
+            if address != LOCAL
+        )
+        is_far = _DISTANT_SECONDS <= quickest_seconds < math.inf
+        return is_far and not self._link_for(call).is_suspected(time.monotonic())
+
+    def _may_overtake(self, query: Sendable, window: AdmissionQueue, now: float) -> bool:
+        """Return whether a query would wait behind large answers, and may have a small one."""
+        has_backlog = window.under_way_count > 0 and window.answered_began < now - _QUICK_SECONDS
+        if not (has_backlog and self._answer_size.has_been_large()):
+            return False
+        return _identify(query) not in self._large_queries
+
+    async def _send_if_small(
+        self, load: MemberLoad, query: Sendable, send: _Send, seconds: float, limit: AttemptLimit
+    ) -> Any:
+        """Send a query past the large ones, or raise `AnswerTooLargeError`."""
+        limit.answer_bytes_max = SMALL_ANSWER_BYTES_MAX
+        limit.on_answer_size = None
+        try:
+            return await load.run(load.small_window_for(query), send, seconds, limit)
+        except AnswerTooLargeError:
+            if len(self._large_queries) >= _LARGE_QUERIES_MAX:
+                self._large_queries.clear()
+            self._large_queries.add(_identify(query))
+            raise
+        finally:
+            limit.answer_bytes_max = None
+            limit.on_answer_size = self._answer_size.note
+
+    def _count_own_transfers(self, call: Sendable) -> int:
+        """Return about how many such calls are under way, at all members."""
+        in_windows = sum(load.window_for(call).under_way_count for load in self._loads.values())
+        on_streams = sum(pool.busy_count for pool in self._pools.values())
+        return max(in_windows, on_streams + 1)
 
     async def _send_over_link(
         self,
@@ -124,7 +193,7 @@ class Traffic:
         link = self._link_for(call)
         began = time.monotonic()
         deadline = began + limit.call_seconds
-        can_shrink = self._loads[address].window_for(call).under_way_count > CAUTIOUS_COUNT
+        can_shrink = self._count_own_transfers(call) > CAUTIOUS_COUNT
         try:
             if call.is_query:
                 limit.answer_bytes_max = link.size_bytes_max(began)
@@ -165,3 +234,7 @@ class Traffic:
 
     def _link_for(self, call: Sendable) -> FullLink:
         return self._downlink if call.is_query else self._uplink
+
+
+def _identify(query: Sendable) -> int:
+    return hash(body_of(query.request(), 0.0))

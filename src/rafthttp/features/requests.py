@@ -40,7 +40,7 @@ class Use(TaggedRequest, frozen=True):
         seconds_left: how long the member may hold a change (`held_commands.py`). With None, the
             client cannot resume it. Earlier releases ignore this field.
         answer_bytes_max: a read with a larger answer is refused, because the client's link is
-            full. Earlier releases ignore this field.
+            busy. Earlier releases ignore this field.
         subject: the feature in a sentence, such as "the cache".
         decoder: checks and decodes `operation`.
     """

@@ -182,3 +182,16 @@ async def test_a_burst_may_use_most_of_a_short_timeout():
     disk = Disk(0.005)
     ends = await asyncio.gather(*(disk.call(number, timeout=2) for number in range(360)))
     assert [error for error, _ in ends] == [None] * 360  # they take 1.8 s
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_client_that_is_slow_only_while_it_makes_its_calls_refuses_none():
+    disk = Disk(0.02)
+    disk.admission.set_of_client()
+    calls = []
+    for _ in range(150):  # 4,500 calls in 1.5 s, which leave time for 50 answers a second
+        calls += [asyncio.ensure_future(disk.call(0)) for _ in range(30)]
+        await asyncio.sleep(0.01)
+    disk.seconds_each = 0.001
+    assert {error for error, _ in await asyncio.gather(*calls)} == {None}

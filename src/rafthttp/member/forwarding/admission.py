@@ -107,6 +107,12 @@ class CommandAdmission:
         for queue in self._queues:
             queue.feeds_log = feeds_log
 
+    def set_of_client(self) -> None:
+        """Note that this is the admission of a client."""
+        for queue in self._queues:
+            queue.feeds_log = False
+            queue.is_of_client = True
+
     def is_busy(self, now: float) -> bool:
         """Return whether several commands are under way, or one is slow or has just been."""
         count = sum(queue.under_way_count for queue in self._queues)
@@ -209,9 +215,7 @@ class AdmissionQueue(Window):
         loop = asyncio.get_running_loop()
         size = waiter.size
         now = waiter.since
-        if not self._waiting:
-            self._was_full = False
-            self._is_settled = False
+        self._note_waiter(waiter.patience)
         is_too_late = self._is_too_late(waiter, self.waiting_bytes, now)
         if is_too_late:
             self._note_overload(waiter.patience, now)

@@ -15,8 +15,13 @@ FIRST_WINDOW_BYTES: Final = 64 << 10
 SAMPLE_SECONDS: Final = 0.25
 """The shortest time for which a rate is measured, and what the window adds to the latency."""
 
-_LATER_WAIT_SECONDS: Final = 0.9
-"""Replaces `SAMPLE_SECONDS` in a window whose commands wait again later; see `feeds_log`."""
+_LATER_WAIT_SHARE: Final = 0.1
+_LATER_WAIT_SECONDS_MAX: Final = 0.9
+"""A window whose commands wait again later (see `feeds_log`) adds this part of their callers'
+patience to the latency, instead of `SAMPLE_SECONDS`."""
+
+_COSTLY_ARRIVALS_A_SECOND: Final = 500
+"""So many new calls take much of a client's processor, so its rate will rise after them."""
 
 _ROUND_TRIPS_MAX: Final = 4
 _SPARE_BYTES_MAX: Final = 8 << 20
@@ -54,6 +59,7 @@ class Window:
             written. The owner may change it.
         feeds_log: whether its commands go straight into the log, where each delays all others. If
             not, more are under way, so that every link on their way is busy. The owner may set it.
+        is_of_client: whether making its commands and sending them share one processor.
         arrived_at: when the last command came.
         moved_at: when a command last had its answer, or made progress.
         answered_began: the latest time at which any answered command began.
@@ -68,6 +74,9 @@ class Window:
         self.window_bytes_max = math.inf
         self.overlaps = True
         self.feeds_log = True
+        self.is_of_client = False
+        self._flooded_until = -math.inf
+        self._later_wait_seconds = _LATER_WAIT_SECONDS_MAX
         self.arrived_at = -math.inf
         self.moved_at = -math.inf
         self.answered_began = -math.inf
@@ -91,6 +100,7 @@ class Window:
     def _begin_sample(self, now: float) -> None:
         self._sample_began = now
         self._sample_bytes = 0
+        self._sample_waiters = 0
         self._sample_byte_seconds = 0.0
         """The sum of each answered command's size, times its latency."""
         self._sample_under_way_bytes = self.under_way_bytes
@@ -130,6 +140,13 @@ class Window:
         """Note that a command under way has come closer to its answer. Any thread may call this."""
         self.moved_at = max(self.moved_at, progress_at)
 
+    def _note_waiter(self, patience: float) -> None:
+        if not self.waiting_bytes:
+            self._was_full = False
+            self._is_settled = False
+        self._sample_waiters += 1
+        self._later_wait_seconds = min(_LATER_WAIT_SHARE * patience, _LATER_WAIT_SECONDS_MAX)
+
     def _note_answer(self, size: int, began: float, now: float) -> None:
         self.under_way_bytes -= size
         self.under_way_count -= 1
@@ -158,7 +175,8 @@ class Window:
             served_bytes *= max(SAMPLE_SECONDS / seconds, 1)
         window_seconds = SAMPLE_SECONDS
         if not (self.feeds_log or self._was_full) and now - began < SAMPLE_SECONDS:
-            window_seconds = _LATER_WAIT_SECONDS  # each step costs a distant client a round trip
+            # Each step costs a distant client a round trip.
+            window_seconds = max(window_seconds, self._later_wait_seconds)
         rate = served_bytes / SAMPLE_SECONDS
         window = self._limit_window(rate * window_seconds, rate)
         self._set_window(max(self._window_bytes, window))
@@ -183,12 +201,17 @@ class Window:
         )
         may_grow = rate >= _GROWTH * self._bytes_a_second and latency < LATENCY_SECONDS_MAX
         is_widest = self._window_bytes >= self.window_bytes_max
+        arrivals_a_second = self._sample_waiters / (now - self._sample_began)
+        is_flooded = self._sample_waiters * last_size > _GROWTH * self._sample_bytes
+        if self.is_of_client and is_flooded and arrivals_a_second > _COSTLY_ARRIVALS_A_SECOND:
+            self._flooded_until = now + LATENCY_SECONDS_MAX
+        may_grow = may_grow or now < self._flooded_until
         self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
         if self.feeds_log:
             window = rate * (SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
         else:
-            window = rate * (_LATER_WAIT_SECONDS + 2 * self._latency_min)
+            window = rate * (self._later_wait_seconds + 2 * self._latency_min)
         window = self._limit_window(window, rate)
         if not self._was_full and self._latency < LATENCY_SECONDS_MAX:  # the rate says little
             window = max(window, self.first_window_bytes)

@@ -149,6 +149,8 @@ def _demand(
 
 def fits(plan: Plan) -> bool:
     """Return whether every call can be served within its timeout, with room to spare."""
+    if plan.silences_connections:
+        return False
     demands = find_demands(plan).values()
     return sum(demand.backlog_seconds for demand in demands) <= _FITTING_SECONDS
 

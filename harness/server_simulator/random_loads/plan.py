@@ -7,6 +7,8 @@ import random
 from dataclasses import dataclass
 from typing import Final
 
+from harness.server_simulator.network import PACKET_BYTES_MAX
+
 KIB: Final = 1 << 10
 MIB: Final = 1 << 20
 FAST: Final = 1 << 30
@@ -24,6 +26,8 @@ _CALLERS_MAX: Final = 600
 """Of all clients together. This limit, and the next two, keep a seed cheap."""
 _CALLS_A_SECOND: Final = (4, 4, 8, 16, 32)
 _ERRORS_A_SECOND_MAX: Final = 200
+_FIRST_CALLS: Final = 16
+_ATTEMPT_SECONDS: Final = 2.0
 _JAM_SECONDS: Final = 5.0
 """Half of a timeout. A call that has waited in its client has no more than that left."""
 
@@ -70,9 +74,18 @@ class Plan:
         for kinds, size_bytes in [(READS, self.read_bytes), (WRITES, self.write_bytes)]:
             least_bytes = clients * max(2 * size_bytes, 64 * KIB)
             wanted_bytes = max(self.count_callers(kinds)) * size_bytes
-            if min(least_bytes, wanted_bytes) / self.client_link > _JAM_SECONDS:
+            if min(least_bytes, wanted_bytes) / self.client_link >= _JAM_SECONDS:
                 return True
-        return False
+        return self.silences_connections
+
+    @property
+    def silences_connections(self) -> bool:
+        """Whether one packet of each call that begins at once needs longer than an attempt.
+
+        A connection then looks like one to a frozen member, which a client must leave.
+        """
+        calls = math.ceil(self.clients / self.client_hosts) * min(self.callers, _FIRST_CALLS)
+        return calls * PACKET_BYTES_MAX / self.client_link > _ATTEMPT_SECONDS
 
     @property
     def seconds(self) -> float:

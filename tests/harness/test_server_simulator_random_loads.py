@@ -203,6 +203,12 @@ def test_the_writes_of_many_clients_wait_their_turn_on_their_first_connections()
     assert figures.connections < MANY_WRITERS.clients
 
 
+@pytest.mark.slow
+def test_the_first_burst_of_a_client_does_not_make_its_link_look_slow():
+    plan = Plan(1, 100, ("get",), read_bytes=4 * KIB, client_link=128 * KIB, pause_seconds=0.5)
+    assert set(simulate_random_loads(273, plan).ends) == {"served"}
+
+
 def broken_in_simulation(plan):
     with pytest.raises(InvariantError) as caught:
         simulate_random_loads(1, plan)

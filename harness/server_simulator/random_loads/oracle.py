@@ -269,6 +269,8 @@ def _check_failures(plan: Plan, calls: list[LoadCall]) -> Iterator[str]:
     if len(unknown) - first_ones > unknown_share_max * (stored + len(unknown)):
         yield f"unknown: {len(unknown)} writes beside {stored} stored ones, as {unknown[0]}"
 
+    if plan.jams_link:  # these have their own bound
+        failed = [call for call in failed if call not in unknown]
     may_fit = all(demand.backlog_seconds < CALL_SECONDS for demand in find_demands(plan).values())
     others = [call for call in failed if not _is_refused_early(plan, call, may_fit=may_fit)]
     strays_max = _STRAY_SHARE_MAX * (len(calls) - len(failed))

@@ -126,6 +126,8 @@ class Traffic:
         load.is_distant = address != LOCAL and self._is_distant(call)
         window = load.window_for(call)
         began = asyncio.get_running_loop().time()
+        if call.is_query and load.small_window_for(call).waiting_bytes:
+            window.distrust_rate(began)  # a burst of small answers has much of the link
         try:
             if call.is_query and self._may_overtake(call, window, began):
                 with suppress(AnswerTooLargeError):

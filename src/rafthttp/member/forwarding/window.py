@@ -75,7 +75,7 @@ class Window:
         self.overlaps = True
         self.feeds_log = True
         self.is_of_client = False
-        self._flooded_until = -math.inf
+        self._distrusted_until = -math.inf
         self._later_wait_seconds = _LATER_WAIT_SECONDS_MAX
         self.arrived_at = -math.inf
         self.moved_at = -math.inf
@@ -135,6 +135,11 @@ class Window:
         """Return whether a command is slow, or one has just been."""
         is_waiting = self.under_way_count > 0 and now - self.arrived_at > _SLOW_SECONDS
         return is_waiting or now < self._slow_until
+
+    def distrust_rate(self, now: float) -> None:
+        """Note that the rate is low for a passing reason, so that it refuses no command yet."""
+        self._distrusted_until = now + LATENCY_SECONDS_MAX
+        self._is_settled = False
 
     def note_progress(self, progress_at: float) -> None:
         """Note that a command under way has come closer to its answer. Any thread may call this."""
@@ -204,8 +209,8 @@ class Window:
         arrivals_a_second = self._sample_waiters / (now - self._sample_began)
         is_flooded = self._sample_waiters * last_size > _GROWTH * self._sample_bytes
         if self.is_of_client and is_flooded and arrivals_a_second > _COSTLY_ARRIVALS_A_SECOND:
-            self._flooded_until = now + LATENCY_SECONDS_MAX
-        may_grow = may_grow or now < self._flooded_until
+            self.distrust_rate(now)
+        may_grow = may_grow or now < self._distrusted_until
         self._is_settled = self._was_full and (has_queued or is_widest) and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
         if self.feeds_log:

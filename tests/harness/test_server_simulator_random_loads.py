@@ -29,6 +29,7 @@ from harness.server_simulator.random_loads.plan import (
 from harness.server_simulator.shared_link import SharedLink
 from rafthttp import Outcome, OverloadedError, TimedOutError
 from rafthttp.client.full_link import FullLink
+from rafthttp.client.member_load import AnswerSize
 from rafthttp.client.traffic import Traffic
 from rafthttp.http.outgoing.greetings import GreetingClient
 
@@ -240,3 +241,12 @@ def test_clients_that_never_pause_on_a_full_link_are_found(monkeypatch):
     assert simulate_random_loads(1, plan).ends["OverloadedError definite"]
     monkeypatch.setattr(FullLink, "size_bytes_max", lambda *_: None)
     assert "rate" in broken_in_simulation(plan)
+
+
+@pytest.mark.slow
+def test_a_client_learns_the_size_of_answers_that_arrive_in_one_piece(monkeypatch):
+    sizes = []
+    monkeypatch.setattr(AnswerSize, "note", lambda _, size_bytes: sizes.append(size_bytes))
+    simulate_random_loads(1, Plan(1, 1, ("query",), read_bytes=100, client_link=16 * KIB))
+    assert sizes
+    assert max(sizes) < KIB

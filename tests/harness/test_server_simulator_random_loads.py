@@ -28,7 +28,7 @@ from harness.server_simulator.random_loads.plan import (
 )
 from harness.server_simulator.shared_link import SharedLink
 from rafthttp import Outcome, OverloadedError, TimedOutError
-from rafthttp.client.full_link import FullLink
+from rafthttp.client.full_link import FullLink, FullLinkError
 from rafthttp.client.member_load import AnswerSize
 from rafthttp.client.traffic import Traffic
 from rafthttp.http.outgoing.greetings import GreetingClient
@@ -250,3 +250,14 @@ def test_a_client_learns_the_size_of_answers_that_arrive_in_one_piece(monkeypatc
     simulate_random_loads(1, Plan(1, 1, ("query",), read_bytes=100, client_link=16 * KIB))
     assert sizes
     assert max(sizes) < KIB
+
+
+@pytest.mark.slow
+def test_an_answer_that_the_member_keeps_back_does_not_count_as_small(monkeypatch):
+    sizes = []
+    monkeypatch.setattr(AnswerSize, "note", lambda _, size_bytes: sizes.append(size_bytes))
+    monkeypatch.setattr(FullLink, "size_bytes_max", lambda *_: KIB)
+    monkeypatch.setattr(FullLink, "refuse", lambda *_: FullLinkError("too large"))
+    with pytest.raises(InvariantError, match="OverloadedError"):
+        simulate_random_loads(1, Plan(1, 1, ("get",), read_bytes=16 * KIB))
+    assert sizes == []

@@ -245,7 +245,8 @@ class CallConnection:
             if (read := self._reader.read(data, self._check_size)) is not None:
                 code, body, has_more = read
                 self.is_usable = not (has_more or self._rest)
-                limit.note_answered(len(body))
+                if code == 200:  # a refusal says nothing about the size of answers
+                    limit.note_answered(len(body))
                 return code, body
             limit.note_received(len(data), self._reader.missing_bytes)
         return None

@@ -318,5 +318,6 @@ class OwnHost:
             cause = None if ended.is_set() else TimeoutError()
             raise ForwardError("the node in this process did not answer") from cause
         (response,) = responses
-        limit.note_answered(len(response.body))
+        if response.status == 200:
+            limit.note_answered(len(response.body))
         return NOT_DONE if response.headers == NOTHING_DONE else response.status, response.body

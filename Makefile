@@ -48,7 +48,7 @@ DAY = $(shell echo $$(($$(date +%s) / 86400)))
 include tests/tiers.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-cheap test-journeys wide $(addprefix wide-,$(WIDE_PARTS) oldest pythons parts) test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak soak-tests $(addprefix soak-,$(SOAK_PARTS)) mutants fuzz bench verify fix clean
+.PHONY: help run test test-cheap test-journeys wide $(addprefix wide-,$(WIDE_PARTS) oldest pythons windows unix parts) test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak soak-tests $(addprefix soak-,$(SOAK_PARTS)) mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -135,6 +135,19 @@ wide-compiled:
 	$(MAKE) --no-print-directory test-compiled ALSO=varying
 
 wide-site: test-site
+
+wide-systems:
+	$(MAKE) --no-print-directory --keep-going wide-windows wide-unix
+
+build/windows/.installed: pyproject.toml constraints.txt tools/windows_python.py | $(ENVIRONMENT)
+	$(BIN)/python -m tools.windows_python --install
+	@touch $@
+
+wide-windows: build/windows/.installed
+	$(BIN)/python -m tools.windows_python -m pytest tests/systems/windows $(TESTS)
+
+wide-unix: $(STAMP)
+	$(BIN)/python -m pytest $(filter-out tests/systems/windows/%,$(WIDE_systems)) --timeout 900 $(RUN_OPTIONS) --dist worksteal $(TESTS)
 
 wide-models: $(QUICK_TOOLS)
 	$(BIN)/python -m pytest tests/harness/check_models.py --timeout 900 $(RUN_OPTIONS) --dist worksteal $(TESTS)

@@ -19,7 +19,7 @@ from harness.suite.markers import read_journeys
 
 ROOT = Path(__file__).parents[1]
 TEST_FILES = set(ROOT.glob("tests/**/test_*.py"))
-NO_SUBJECTS = {"mutants", "versions", "compiled", "site", "models"}
+NO_SUBJECTS = {"mutants", "versions", "compiled", "site", "systems", "models"}
 
 
 def dry_run(*arguments):
@@ -87,7 +87,8 @@ def test_the_makefile_names_each_file_of_tests_that_pytest_does_not_find():
     hidden = {
         path for path in others if re.search(rb"(?m)^ *(async )?def test_", path.read_bytes())
     }
-    named = re.findall(r"tests/\S+/check_\w+\.py", (ROOT / "Makefile").read_text("utf-8"))
+    makefiles = "".join((ROOT / name).read_text("utf-8") for name in ("Makefile", "tests/tiers.mk"))
+    named = re.findall(r"tests/\S+/check_[\w*]+\.py", makefiles)
     assert hidden == files_in(named)
 
 

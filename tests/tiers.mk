@@ -13,7 +13,7 @@ CHEAP_TESTS := -m 'slow and (gate or not wide) and not (mutant or journey or soa
 
 # `make wide`. Each test file belongs to one subject.
 WIDE_SUBJECTS := simulators releases hosts features clusters networks operators
-WIDE_PARTS := $(WIDE_SUBJECTS) mutants versions compiled site models
+WIDE_PARTS := $(WIDE_SUBJECTS) mutants versions compiled site systems models
 wide_in = -m 'wide and not (gate or mutant or journey or soak)' $(addprefix tests/,$(1))
 WIDE_simulators := $(call wide_in,harness fuzz interpreter raft state support)
 WIDE_releases := $(call wide_in,release compat)
@@ -24,6 +24,7 @@ WIDE_networks := $(call wide_in,process/networks)
 WIDE_operators := $(call wide_in,process/examples process/operators admin bench cli deploy docs pyinstaller reference test_*.py)
 WIDE_mutants := -m 'slow and mutant and not (journey or soak)'
 WIDE_site := tests/docs/check_site.py
+WIDE_systems := $(wildcard tests/systems/*/check_*.py)
 WIDE_models := tests/harness/check_models.py
 
 # Other Pythons, libraries and builds repeat the quick and the `varying` tests that can differ there.

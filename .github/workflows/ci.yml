@@ -31,15 +31,15 @@ jobs:
 
   windows:
     runs-on: windows-2025
-    timeout-minutes: 10
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
           python-version: '3.11'
       - run: python -m pip install --upgrade --constraint constraints.txt pip
-      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt . starlette uvicorn
-      - run: python tools/try_windows.py
+      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt ".[server,dev,cachelib,celery,channels,django]" fastapi flask flask-caching django-tasks psutil pytest pytest-timeout
+      - run: python -m pytest tests/systems/windows
 
   gate:
     uses: ./.github/workflows/check.yml
@@ -60,6 +60,7 @@ jobs:
           - wide versions
           - wide compiled
           - wide site
+          - wide systems
     uses: ./.github/workflows/check.yml
     with:
       arguments: ${{ matrix.arguments }}

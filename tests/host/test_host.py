@@ -56,7 +56,7 @@ def test_a_node_that_no_other_process_can_run_is_refused(tmp_path, expression, m
 
 
 def test_windows_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(host_module, "IS_WINDOWS", True)
+    monkeypatch.setattr(host_module, "HAS_MEMBER_PROCESS", False)
     with pytest.raises(ConfigError, match=r"Windows has none\. Use WSL"):
         node_of(tmp_path, "Node(Count)").wsgi(application)
 

@@ -39,10 +39,10 @@ from rafthttp.member.operations.client_format import CALL
 from rafthttp.member.parts import NodeParts
 from rafthttp.member.web_server import has_forking_server, is_served_here
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.types import ServerAddress
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -238,7 +238,7 @@ class OwnHost:
     def _connect(self) -> socket.socket:
         process = self._process
         try:
-            if IS_WINDOWS:
+            if not HAS_MEMBER_PROCESS:
                 raise FileNotFoundError  # it has no local socket
             place = process.place()
             return place.connect(0)
@@ -271,7 +271,7 @@ class OwnHost:
         return _REMEDY
 
     def _is_starting(self) -> bool:
-        if IS_WINDOWS or self._process.role is ProcessRole.MEMBER_PROCESS:
+        if not HAS_MEMBER_PROCESS or self._process.role is ProcessRole.MEMBER_PROCESS:
             return False  # a member that calls during its imports would wait for itself
         with suppress(ConfigError):
             return self._process.place().expects_member()

@@ -39,9 +39,9 @@ from rafthttp.raft.errors import (
     RaftHttpError,
     is_caused_by,
 )
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 _REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
 """A larger call waits for a stream. Proxies limit the body of a request, nginx to 1 MiB, and a
@@ -90,7 +90,7 @@ class Access:
         self.http = GreetingClient(
             settings.path, dial, settings.headers, self._identity, self._cluster.admit
         )
-        if settings.dial is None and not IS_WINDOWS:  # its transport may be more than a socket
+        if settings.dial is None and HAS_MEMBER_PROCESS:  # its transport may be more than a socket
             self.streams = Streams(self.http, self._tasks)
         return self.http
 

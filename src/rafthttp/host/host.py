@@ -53,11 +53,11 @@ from rafthttp.member.data_dirs import read_link, temporary_path
 from rafthttp.member.obstacles import ReplayProgress
 from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, ShutdownError
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 from rafthttp.support.frames import framed
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -205,7 +205,7 @@ class Host:
                 data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
                 has_members=bool(settings.members),
                 is_reserved=has_copy and self.reservation() is not None,
-                finds_member=bool(facts.workers) and not IS_WINDOWS and self.finds_member(),
+                finds_member=bool(facts.workers) and HAS_MEMBER_PROCESS and self.finds_member(),
             )
         return facts
 
@@ -253,7 +253,7 @@ class Host:
 
     def check(self) -> None:
         """Raise `ConfigError` if this node cannot have a member process."""
-        if IS_WINDOWS:
+        if not HAS_MEMBER_PROCESS:
             raise ConfigError(
                 "workers need Unix sockets that can pass descriptors, and Windows has none. Use"
                 " WSL, or serve an ASGI application with one worker, and without workers=True"
@@ -350,7 +350,7 @@ class Host:
 
     def reservation(self) -> Reservation | None:
         """Return the reservation of `rafthttp member` for this node, or None."""
-        if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
+        if HAS_MEMBER_PROCESS and self._is_typed and not self._has_own_stores:
             with suppress(ConfigError):
                 place = self._own_place()
                 if (reservation := place.reservation()) is None:

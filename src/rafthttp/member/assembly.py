@@ -53,7 +53,6 @@ from rafthttp.raft.raft import Raft, copy_control, is_only_voter, leases_of, rea
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
@@ -72,6 +71,7 @@ from rafthttp.state.replica.stored_log import (
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -242,7 +242,7 @@ class Assembly:
         )
         if settings.data_dir is None:
             stack.enter_context(as_only_process())
-        elif self._owner.arguments.stores is None and not IS_WINDOWS:
+        elif self._owner.arguments.stores is None and HAS_MEMBER_PROCESS:
             check_relative(settings, connections.path)
             check_linked(settings.data_dir)
         address = settings.address or NO_ADDRESS

@@ -26,10 +26,10 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_id, split_address
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.inputs import parse_file_path, unquoted
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.system import CAN_FLUSH_DIRECTORIES
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -143,7 +143,7 @@ class NodeSettings:
 
         Raises:
             ConfigError: There are members, but no address or no place for the data; or some are on
-                other machines, and there is no secret that all can have; or this is Windows; or a
+                other machines, and there is no secret that all can have, or this is Windows; or a
                 `StateMachine` is to have members in Go.
         """
         if is_typed and self.trust:
@@ -155,10 +155,11 @@ class NodeSettings:
             if "RAFTHTTP_MEMBERS" not in os.environ:
                 _warn_of_env_file()
             return
-        if IS_WINDOWS:
+        is_on_loopback = all(_is_local(member, trust=()) for member in self.members)
+        if not (CAN_FLUSH_DIRECTORIES or is_on_loopback):
             raise ConfigError(
-                "a member of a cluster cannot run on Windows, where its data may not survive a"
-                " power loss. Run the members on Linux or macOS, or in WSL. Without"
+                "a member of a cluster with other machines cannot run on Windows, where its data"
+                " may not survive a power loss. Run the members on Linux, or in WSL. Without"
                 " RAFTHTTP_MEMBERS or members=, this node runs alone"
             )
         if self.address is None:

@@ -1,6 +1,6 @@
 """A node that runs alone, and the adapters, need nothing that Python lacks on Windows.
 
-This only hides those modules and functions. `tools/try_windows.py` runs on Windows itself.
+This only hides those modules and functions. The wide part `systems` runs Windows' own Python.
 """
 
 import sys
@@ -28,10 +28,19 @@ for module, names in {
 """
 
 NODE = """
+from rafthttp import ConfigError, Node
 from rafthttp.http import raft_protocol
-from tools.try_windows import in_memory
 
-loop.run_until_complete(in_memory())
+async def main():
+    node = Node()
+    async with node, node.lock("a") as lock:
+        print("fence", lock.fence > 0)
+    try:
+        await Node(address="127.0.0.1:1", members=["127.0.0.1:1", "192.0.2.1:1"]).start()
+    except ConfigError as error:
+        print(error)
+
+loop.run_until_complete(main())
 """
 
 # These libraries would load the parts of Python that only Windows has.
@@ -52,6 +61,7 @@ assert "rafthttp.contrib.celery.worker" in sys.modules
 def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
     done = Program.run([sys.executable, "-c", WITHOUT_POSIX + NODE], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
+    assert done.stdout.startswith("fence True\na member of a cluster with other machines cannot")
 
 
 def test_without_posix_every_adapter_can_be_imported() -> None:

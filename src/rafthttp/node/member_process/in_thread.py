@@ -31,8 +31,8 @@ from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.support.thread_loop import new_thread_loop
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -183,7 +183,7 @@ class MemberThread:
         lifetime = self._node.process.runner.lifetime
         await lifetime.start()
         stack.push_async_callback(lifetime.stop, 0)
-        if not IS_WINDOWS:  # `Client` needs no socket in this process
+        if HAS_MEMBER_PROCESS:  # `Client` needs no socket in this process
             self._open_local_socket(stack)
 
     def _open_local_socket(self, stack: AsyncExitStack) -> None:

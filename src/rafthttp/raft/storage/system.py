@@ -1,7 +1,7 @@
 """The system calls of the stores that differ between POSIX and Windows.
 
 Windows cannot flush a directory, and cannot rename one while a file in it is open. That is enough
-for a node that runs alone, but not for a member, whose votes must survive a power loss.
+for development, but not for a member with others elsewhere, whose votes must survive a power loss.
 """
 
 from __future__ import annotations
@@ -9,8 +9,6 @@ from __future__ import annotations
 import os
 import sys
 from typing import Final
-
-IS_WINDOWS: Final[bool] = sys.platform == "win32"
 
 if sys.platform == "win32":
     _LOCKED_BYTE: Final = 1 << 20

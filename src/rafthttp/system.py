@@ -1,0 +1,48 @@
+"""What this system and this build of Python can do. Other modules ask here.
+
+A module still compares `sys.platform` itself around a call that only one system has, because type
+checkers understand nothing else.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import Final
+
+_IS_WINDOWS: Final[bool] = sys.platform == "win32"
+
+HAS_MEMBER_PROCESS: Final[bool] = not _IS_WINDOWS
+"""Whether a member can have a process that others supervise and attach to. That needs Unix sockets
+which pass descriptors. Without them, a member runs in the process that uses it."""
+
+HAS_UNIX_SIGNALS: Final[bool] = not _IS_WINDOWS
+"""Whether a process can be paused or asked to end, and an event loop can handle signals."""
+
+CAN_FLUSH_DIRECTORIES: Final[bool] = not _IS_WINDOWS
+"""Whether a new name of a file can be made to survive a power loss, as a member's votes must."""
+
+IS_FREE_THREADED: Final[bool] = "free-threading" in sys.version
+"""Whether this Python was built without the global interpreter lock."""
+
+
+def _find_clock_that_counts_sleep() -> int | None:
+    if sys.platform == "darwin":
+        return time.CLOCK_MONOTONIC_RAW
+    return getattr(time, "CLOCK_BOOTTIME", None)
+
+
+CLOCK_THAT_COUNTS_SLEEP: Final[int | None] = _find_clock_that_counts_sleep()
+"""The clock for `time.clock_gettime` that goes on while the machine sleeps. Windows has none of
+those clocks, but its `time.monotonic` goes on."""
+
+
+def needs_unix(subject: str, alternative: str = "") -> str:
+    """Return the line that refuses something on Windows.
+
+    Args:
+        subject: what is refused, such as "`rafthttp worker`".
+        alternative: what works on Windows instead, such as "run one worker".
+    """
+    refusal = f"{subject} cannot run on Windows. Use WSL"
+    return f"{refusal}, or {alternative}" if alternative else refusal

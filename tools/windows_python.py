@@ -1,0 +1,138 @@
+"""Run Windows' own build of Python under Wine: `python -m tools.windows_python ARGUMENTS`.
+
+`--install` first puts that Python into `build/windows`, with this checkout and the libraries of the
+tutorials. It needs Wine and micromamba. All faults of Wine that we work around are named here.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tools import install
+from tools.pins import pins_are_used, read_pins
+from tools.pythons import ROOT
+
+VERSION: Final = "3.12"
+DIRECTORY: Final = ROOT / "build" / "windows"
+_PREFIX: Final = DIRECTORY / "python"
+_PACKAGES: Final = _PREFIX / "Lib" / "site-packages"
+
+_PROJECT: Final = f"{ROOT}[server,dev,cachelib,celery,channels,django]"
+_LIBRARIES: Final = ("flask", "flask-caching", "django-tasks", "psutil", "pytest", "pytest-timeout")
+_OLDER_LIBRARIES: Final = ("fastapi==0.115.3", "pydantic==2.7.0")
+"""A newer pydantic needs `bcryptprimitives.dll`, which Wine 8 lacks."""
+_UNPINNED: Final = ("fastapi==", "pydantic==", "pydantic-core==", "starlette==")
+
+_MISSING_PARTS: Final = "mscoree,mshtml,wbemprox,winedbg.exe="
+"""Wine would offer to download the first two. `platform.platform()` crashes in the third, and the
+debugger would wait for ever after a crash."""
+
+_SITECUSTOMIZE: Final = '''\
+"""Wine 8 lacks `PssCaptureSnapshot`, so `os.getppid` crashes."""
+
+import os
+
+
+def getppid():
+    import ctypes
+
+    basic_information = (ctypes.c_size_t * 6)()
+    own_process = ctypes.c_void_p(-1)
+    size = ctypes.sizeof(basic_information)
+    ctypes.windll.ntdll.NtQueryInformationProcess(own_process, 0, basic_information, size, None)
+    return basic_information[5]
+
+
+os.getppid = getppid
+'''
+
+
+def install_python() -> None:
+    """Install Python for Windows, its packages, and a Windows 10 for Wine."""
+    for program in ("wine", "micromamba"):
+        if shutil.which(program) is None:
+            sys.exit(f"Python for Windows needs the program {program}, which is not in PATH")
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    source = ["--override-channels", "-c", "conda-forge", "--platform", "win-64"]
+    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", _PREFIX, *source]
+    _check([*create, f"python={VERSION}"])
+    # It has pip for Linux. Beside `Lib`, its name would be ambiguous.
+    shutil.rmtree(_PREFIX / "lib", ignore_errors=True)
+    _install_packages()
+    # Without its drive, a path would be looked up on that of the working directory.
+    (_PACKAGES / "_raft_http.pth").write_text(f"Z:{ROOT}\nZ:{ROOT / 'src'}\n", "utf-8")
+    (_PACKAGES / "sitecustomize.py").write_text(_SITECUSTOMIZE, "utf-8")
+    _check(["wineboot", "--init"])
+    _check(["wine", "winecfg", "-v", "win10"])
+    _check(["wineserver", "--wait"])
+
+
+def _install_packages() -> None:
+    """Install with uv, because pip reads the requirements' markers for its own system."""
+    installer = DIRECTORY / "installer"
+    install.create_environment(installer)
+    install.install(installer, ["--group", f"{ROOT / 'pyproject.toml'}:pins"])
+    constraints = DIRECTORY / "constraints.txt"
+    pins = read_pins() if pins_are_used() else []
+    constraints.write_text("\n".join(pin for pin in pins if not pin.startswith(_UNPINNED)), "utf-8")
+    _check(
+        [
+            *(installer / "bin" / "uv", "pip", "install", "--quiet", "--target", _PACKAGES),
+            *("--python", sys.executable, "--python-version", VERSION),
+            *("--python-platform", "x86_64-pc-windows-msvc", "--constraint", constraints),
+            *("--editable", _PROJECT, *_LIBRARIES, *_OLDER_LIBRARIES),
+        ]
+    )
+
+
+def run_python(arguments: Sequence[str]) -> int:
+    """Run Python, and return its exit code. Under Wine, its standard streams must be pipes."""
+    command = ["wine", str(_PREFIX / "python.exe"), *arguments]
+    with subprocess.Popen(
+        command,
+        env=_environment(),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    ) as python:
+        assert python.stdin is not None
+        assert python.stdout is not None
+        python.stdin.close()
+        # Wine's own services inherit the pipe, and outlast Python.
+        while True:
+            has_ended = python.poll() is not None
+            is_readable = select.select([python.stdout], [], [], 0 if has_ended else 0.1)[0]
+            output = os.read(python.stdout.fileno(), 65536) if is_readable else b""
+            sys.stdout.buffer.write(output)
+            sys.stdout.buffer.flush()
+            if has_ended and not output:
+                return python.returncode
+
+
+def _environment() -> dict[str, str]:
+    environment = dict(os.environ)
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    environment["WINEPREFIX"] = str(DIRECTORY / "wine")
+    environment["WINEDEBUG"] = "-all"
+    environment["WINEDLLOVERRIDES"] = _MISSING_PARTS
+    environment["WINEPATH"] = f"Z:{_PREFIX};Z:{_PREFIX / 'Library' / 'bin'}"
+    return environment
+
+
+def _check(command: Sequence[str | Path]) -> None:
+    if subprocess.run(command, env=_environment(), check=False).returncode:
+        sys.exit(f"The installation of Python for Windows has failed at {command[0]}")
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] == ["--install"]:
+        install_python()
+    else:
+        sys.exit(run_python(sys.argv[1:]))

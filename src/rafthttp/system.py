@@ -22,6 +22,10 @@ HAS_UNIX_SIGNALS: Final[bool] = not _IS_WINDOWS
 CAN_FLUSH_DIRECTORIES: Final[bool] = not _IS_WINDOWS
 """Whether a new name of a file can be made to survive a power loss, as a member's votes must."""
 
+SELECTED_SOCKETS_MAX: Final[int | None] = 512 if _IS_WINDOWS else None
+"""How many sockets a selector event loop can watch, if that has a limit of its own. With one more,
+`select` raises, and the loop ends."""
+
 IS_FREE_THREADED: Final[bool] = "free-threading" in sys.version
 """Whether this Python was built without the global interpreter lock."""
 

@@ -11,7 +11,6 @@ import os
 import re
 import socket
 import sys
-import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from functools import partial
@@ -25,6 +24,7 @@ from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import read_lines, write_secret
+from rafthttp.member.data_dirs import temporary_directory
 from rafthttp.member.membership.form_cluster import form_cluster
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
@@ -113,11 +113,7 @@ class TestCluster:
         for port in self._ports:
             _check_free(port)
         async with AsyncExitStack() as stack:
-            directory = Path(
-                stack.enter_context(
-                    tempfile.TemporaryDirectory(prefix="rafthttp-", ignore_cleanup_errors=True)
-                )
-            )
+            directory = stack.enter_context(temporary_directory())
             stack.push_async_callback(self._close)
             ports = stack.enter_context(_free_ports(2 * self._size))
             relayed = ports[self._size :]

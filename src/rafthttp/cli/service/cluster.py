@@ -11,7 +11,6 @@ import json
 import os
 import signal
 import sys
-import tempfile
 from argparse import Namespace
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -31,6 +30,7 @@ from rafthttp.cli.output import (
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.http.security.secret_files import copy_shared_secret
+from rafthttp.member.data_dirs import temporary_directory
 
 if TYPE_CHECKING:
     import httpx
@@ -141,11 +141,7 @@ async def _run(nodes: int, port: int, data_dir: Path | None) -> None:
         loop.add_signal_handler(number, stop.set)
     async with AsyncExitStack() as stack:
         if data_dir is None:
-            data_dir = Path(
-                stack.enter_context(
-                    tempfile.TemporaryDirectory(prefix="rafthttp-", ignore_cleanup_errors=True)
-                )
-            )
+            data_dir = stack.enter_context(temporary_directory())
             # Nobody knows this directory, so use the secret that the other commands find.
             copy_shared_secret(data_dir / "secret")
         children = await stack.enter_async_context(_started(nodes, port, data_dir))

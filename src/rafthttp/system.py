@@ -26,6 +26,10 @@ SELECTED_SOCKETS_MAX: Final[int | None] = 512 if _IS_WINDOWS else None
 """How many sockets a selector event loop can watch, if that has a limit of its own. With one more,
 `select` raises, and the loop ends."""
 
+HAS_UNIX_SOCKET_RULES: Final[bool] = not _IS_WINDOWS
+"""Whether `SO_REUSEADDR` spares a port that another program listens on, and asyncio's default loop
+takes a reset connection quietly. On Windows, that loop reports an error, and may stop listening."""
+
 IS_FREE_THREADED: Final[bool] = "free-threading" in sys.version
 """Whether this Python was built without the global interpreter lock."""
 

@@ -35,8 +35,9 @@ _MISSING_PARTS: Final = "mscoree,mshtml,wbemprox,winedbg.exe="
 debugger would wait for ever after a crash."""
 
 _SITECUSTOMIZE: Final = '''\
-"""Wine 8 lacks `PssCaptureSnapshot`, so `os.getppid` crashes."""
+"""Wine 8 lacks `PssCaptureSnapshot` and `CopyFile2`, so `os.getppid` and `shutil.copy2` crash."""
 
+import _winapi
 import os
 
 
@@ -51,6 +52,7 @@ def getppid():
 
 
 os.getppid = getppid
+del _winapi.CopyFile2  # `shutil` then copies the file itself
 '''
 
 

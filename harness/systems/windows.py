@@ -6,6 +6,7 @@ The checks in `tests/systems/windows` use it in place of `Program`, which needs 
 from __future__ import annotations
 
 import os
+import runpy
 import socket
 import subprocess
 import sys
@@ -14,10 +15,15 @@ import urllib.error
 import urllib.request
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import psutil
 
 from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+ROOT: Final = Path(__file__).parents[2]
+# An import would also load the rest of `harness.pages`, which needs Unix.
+block: Final = runpy.run_path(str(ROOT / "harness/pages/markdown.py"))["block"]
 
 
 class Started:
@@ -114,10 +120,10 @@ def free_address() -> str:
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-def request(method: str, url: str) -> tuple[int, str] | None:
+def request(method: str, url: str, form: bytes | None = None) -> tuple[int, str] | None:
     """Return the status and the body of an answer, or None if the server gives none."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    message = urllib.request.Request(url, method=method)  # noqa: S310
+    message = urllib.request.Request(url, form, method=method)  # noqa: S310
     try:
         answer = opener.open(message, timeout=TIMEOUT_SECONDS)
     except urllib.error.HTTPError as error:

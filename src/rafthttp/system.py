@@ -19,6 +19,9 @@ which pass descriptors. Without them, a member runs in the process that uses it.
 HAS_UNIX_SIGNALS: Final[bool] = not _IS_WINDOWS
 """Whether a process can be paused or asked to end, and an event loop can handle signals."""
 
+SOCKETS_ARE_FILES: Final[bool] = not _IS_WINDOWS
+"""Whether the functions of `os`, such as `dup2`, take the descriptor of a socket."""
+
 CAN_FLUSH_DIRECTORIES: Final[bool] = not _IS_WINDOWS
 """Whether a new name of a file can be made to survive a power loss, as a member's votes must."""
 

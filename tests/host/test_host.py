@@ -55,10 +55,11 @@ def test_a_node_that_no_other_process_can_run_is_refused(tmp_path, expression, m
         node_of(tmp_path, expression).wsgi(application)
 
 
-def test_windows_is_refused(tmp_path, monkeypatch):
+async def test_on_windows_the_role_of_a_worker_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(host_module, "HAS_MEMBER_PROCESS", False)
-    with pytest.raises(ConfigError, match=r"Windows has none\. Use WSL"):
-        node_of(tmp_path, "Node(Count)").wsgi(application)
+    monkeypatch.setenv("RAFTHTTP_ROLE", "worker")
+    with pytest.raises(ConfigError, match=r"cannot run on Windows\. Use WSL"):
+        await node_of(tmp_path, "Node(Count)").start()
 
 
 def test_a_data_directory_of_another_user_is_refused_unless_it_is_writable(tmp_path, monkeypatch):

@@ -42,7 +42,7 @@ from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.types import ServerAddress
-from rafthttp.system import HAS_MEMBER_PROCESS
+from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -58,6 +58,17 @@ _ABSENT_SECONDS: Final = 0.25
 _REMEDY: Final = (
     f"{START_ADVICE}. Or start the web server with the same RAFTHTTP_ variables, and send it a"
     " request; a node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
+)
+_REMEDY_WITHOUT_MEMBER_PROCESS: Final = (
+    "On Windows, it runs inside the web server. Start that, and set RAFTHTTP_ADDRESS to its address"
+    " for this program, such as 127.0.0.1:8000. In a test, write `with node:`"
+)
+
+_BLOCKING_LIBRARY_REMEDY: Final = (
+    "If a library such as slowapi makes the call, create the node at the top of a module, and serve"
+    " it under uvicorn with workers=True or RAFTHTTP_WORKERS=1"
+    if HAS_MEMBER_PROCESS
+    else needs_unix("A library such as slowapi, which makes such calls,")
 )
 
 
@@ -128,9 +139,7 @@ class OwnHost:
             raise RuntimeError(
                 "Client would block the event loop of its own node, which must answer it, and"
                 " nothing was done. In an async def, use AsyncClient(node), the node itself or the"
-                " async methods of a cache. If a library such as slowapi makes the call, create the"
-                " node at the top of a module, and serve it under uvicorn with workers=True or"
-                " RAFTHTTP_WORKERS=1"
+                f" async methods of a cache. {_BLOCKING_LIBRARY_REMEDY}"
             )
 
     @property
@@ -264,6 +273,10 @@ class OwnHost:
         if is_django_starting():
             return DURING_START_UP
         process = self._process
+        if not HAS_MEMBER_PROCESS:
+            if process.failure is not None:
+                return f"It could not start: {process.failure}"
+            return _REMEDY_WITHOUT_MEMBER_PROCESS
         if (remedy := process.manual_start_advice()) is not None:
             return remedy
         if process.has_wsgi and not process.has_mount and "django.core.asgi" in sys.modules:
@@ -271,7 +284,9 @@ class OwnHost:
         return _REMEDY
 
     def _is_starting(self) -> bool:
-        if not HAS_MEMBER_PROCESS or self._process.role is ProcessRole.MEMBER_PROCESS:
+        if not HAS_MEMBER_PROCESS:  # another request may have begun to start it on a thread
+            return self._process.has_wsgi and self._process.role is ProcessRole.MEMBER
+        if self._process.role is ProcessRole.MEMBER_PROCESS:
             return False  # a member that calls during its imports would wait for itself
         with suppress(ConfigError):
             return self._process.place().expects_member()

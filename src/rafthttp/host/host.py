@@ -34,6 +34,7 @@ from rafthttp.host.place.processes import Process, birth, master, supervisor, te
 from rafthttp.host.protocol.messages import NOTICE, Hello
 from rafthttp.host.role import (
     START_ADVICE,
+    VARIABLE,
     WITH_LINK,
     WITH_MEMBER,
     Decision,
@@ -57,7 +58,7 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 from rafthttp.support.frames import framed
-from rafthttp.system import HAS_MEMBER_PROCESS
+from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -95,6 +96,7 @@ class Host:
         private_place: where the member listens, if it runs on a thread.
         run_on_thread: starts the member on a thread, unless it runs; see
             `MemberThread.keep_running`.
+        run_for_requests: starts the real member on a thread, where it can have no process.
         failure: why the last member did not start; None once this process is attached.
         answered: joins the table of each member to which a copy attaches.
     """
@@ -135,6 +137,7 @@ class Host:
         self.fixed_role: Decision | None = None
         self.private_place: MemberPlace | None = None
         self.run_on_thread: Callable[[str | None], None] = lambda _: None
+        self.run_for_requests: Callable[[], None] = lambda: None
         self.failure: str | None = None
         self.answered: Answered | None = None
         self._creation_generation = generation()
@@ -205,7 +208,7 @@ class Host:
                 data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
                 has_members=bool(settings.members),
                 is_reserved=has_copy and self.reservation() is not None,
-                finds_member=bool(facts.workers) and HAS_MEMBER_PROCESS and self.finds_member(),
+                finds_member=bool(facts.workers) and self.finds_member(),
             )
         return facts
 
@@ -227,6 +230,8 @@ class Host:
         decision = self.fixed_role or decide(self.facts(occasion, caller))
         if decision.role is ProcessRole.TEST:
             self.run_on_thread(None)
+        elif decision.role is ProcessRole.WORKER_WITHOUT_COPY and not HAS_MEMBER_PROCESS:
+            self.run_for_requests()
         elif self.private_place is None:  # else the parent of this fork runs the member
             self._log_role(decision)
             if decision.role is ProcessRole.WORKER_WITHOUT_COPY:
@@ -239,6 +244,8 @@ class Host:
             _log.info("process %d has the role %s, because %s", os.getpid(), *decision)
 
     def _read_workers_setting(self) -> bool | None:
+        if not HAS_MEMBER_PROCESS:  # one process runs the member, and a second one is refused
+            return False
         if self.workers is not None:
             return self.workers
         text = os.environ.get("RAFTHTTP_WORKERS", "").strip()
@@ -255,9 +262,12 @@ class Host:
         """Raise `ConfigError` if this node cannot have a member process."""
         if not HAS_MEMBER_PROCESS:
             raise ConfigError(
-                "workers need Unix sockets that can pass descriptors, and Windows has none. Use"
-                " WSL, or serve an ASGI application with one worker, and without workers=True"
+                needs_unix("a worker or guest of a member process", f"leave out {VARIABLE}")
             )
+        self.check_node()
+
+    def check_node(self) -> None:
+        """Raise `ConfigError` if this node could have no member process on any system."""
         if not self._is_typed:
             raise ConfigError(
                 "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
@@ -375,14 +385,16 @@ class Host:
 
     def start_progress(self) -> ReplayProgress | None:
         """See `MemberPlace.start_progress`."""
-        with suppress(ConfigError):
-            return self.place().start_progress()
+        if HAS_MEMBER_PROCESS:
+            with suppress(ConfigError):
+                return self.place().start_progress()
         return None
 
     def finds_member(self) -> bool:
         """Return whether a member process of this node runs on this host."""
-        with suppress(OSError), self.place().connect(LOOK_SECONDS):
-            return True
+        if HAS_MEMBER_PROCESS:
+            with suppress(OSError), self.place().connect(LOOK_SECONDS):
+                return True
         return False
 
     # -- attaching

@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
@@ -32,6 +32,7 @@ from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
 from rafthttp.raft.errors import ConfigError
 from rafthttp.support.frames import framed
+from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 CONFIRMED: Final = b"+"
 
@@ -80,6 +81,11 @@ def head_of(method: str, target: str, version: str, fields: Iterable[tuple[str, 
 
 def cannot_pass(cause: str) -> str:
     """Return the message for a web server that cannot pass connections."""
+    if not HAS_MEMBER_PROCESS:
+        return needs_unix(
+            f"a member behind this web server ({cause})",
+            "serve the application with runserver, `flask run` or uvicorn",
+        )
     return (
         f"this worker cannot pass connections to the member: {cause}. Give the member a port of its"
         " own, with `rafthttp member MODULE:NODE --listen HOST:PORT -- COMMAND`, and name that port"
@@ -99,12 +105,17 @@ class Passer:
         host: knows where the member listens, and why none starts.
         timeout: seconds in which a body must arrive, and the member must answer `ask`.
         body_size_bytes_max: the largest body that the member accepts.
+
+    Attributes:
+        take_here: without a member process, this gives a connection to the member on a thread, or
+            raises `OSError`. It is None while no such member runs.
     """
 
     def __init__(self, host: Host, timeout: float, body_size_bytes_max: int) -> None:
         self.host = host
         self.timeout = timeout
         self.body_size_bytes_max = body_size_bytes_max
+        self.take_here: Callable[[socket.socket, PassedRequest], None] | None = None
         self._waited_in_vain_at = -math.inf
 
     def needs_connections(self) -> bool:
@@ -155,6 +166,11 @@ class Passer:
     def _send_connection(
         self, connection: socket.socket, request: PassedRequest, deadline: float
     ) -> None:
+        if not HAS_MEMBER_PROCESS:
+            if (take := self.take_here) is None:
+                raise FileNotFoundError  # as for a local socket that is not there yet
+            take(connection, request)
+            return
         with self.host.place().connect(max(deadline - time.monotonic(), _POLL_SECONDS)) as member:
             member.settimeout(max(deadline - time.monotonic(), _POLL_SECONDS))
             socket.send_fds(member, [PASSED], [connection.fileno()])

@@ -39,6 +39,7 @@ from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
+from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -49,6 +50,11 @@ REMEDY: Final = (
     "A node without workers lives in one process: for several, write Node(..., workers=True) or"
     " set RAFTHTTP_WORKERS=1. Or run one worker on each host (--workers 1), and use"
     " rafthttp.Client in all other processes"
+    if HAS_MEMBER_PROCESS
+    else needs_unix(
+        "A node with several workers",
+        "run one worker (--workers 1), and use rafthttp.Client in all other processes",
+    )
 )
 
 _HAS_ABSTRACT_SOCKETS: Final[bool] = sys.platform == "linux"

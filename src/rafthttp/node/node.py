@@ -109,6 +109,7 @@ from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
 from rafthttp.support.effects import counted, current_effects
 from rafthttp.support.tracebacks import ShortTraceback
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication
@@ -277,9 +278,11 @@ class Node(Generic[M]):
             self, arguments, given, self._typed, self.job, self._host, gate
         )
         self._first_request = FirstRequest(self._runner, self.path, self.stop)
+        body_size_bytes_max = self.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES
+        self._passer = Passer(self._host, timeout, body_size_bytes_max)
         self.process: Final = NodeProcess(
             self._runner,
-            self._host,
+            self._passer,
             given,
             self._typed,
             partial(vars(self).pop, "state", None),
@@ -289,8 +292,6 @@ class Node(Generic[M]):
         )
         """This process as the node sees it: `node.process.role` is its role."""
         self._for_call = gate.for_cluster_call
-        body_size_bytes_max = self.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES
-        self._passer = Passer(self._host, timeout, body_size_bytes_max)
         self.asgi: Final = Endpoint(self, self._runner, self._first_request, self._passer)
         """The endpoint as an ASGI application, for servers and frameworks that take one."""
 
@@ -385,7 +386,7 @@ class Node(Generic[M]):
         `Client(node)`. A `RaftError` is answered with 503, or with 504 if a command may be applied.
         Falcon needs a handler with `error_response` for that.
         In a worker, `leader`, `health` and the like ask the member, and raise `ShutdownError` if
-        there is none.
+        there is none. On Windows, the member runs on a thread of the web server's one process.
 
         Raises:
             ConfigError: the node cannot have workers, or `app` is no WSGI application.
@@ -428,7 +429,7 @@ class Node(Generic[M]):
         runner.has_mount = True
         if not copy:
             self._do_without_copy()
-            runner.mount_has_copy = False
+            runner.mount_wants_copy = False
         self._note_application(has_copy=copy)
         mounted: App = mount(
             app,
@@ -1066,7 +1067,11 @@ class Node(Generic[M]):
     # -- inside
 
     def _do_without_copy(self) -> None:
-        self._host.check()
+        self._host.check_node()
+        if not (HAS_MEMBER_PROCESS or self._runner.has_wsgi):
+            from rafthttp.node.threaded.web_member import WebMember
+
+            self._host.run_for_requests = WebMember(self).keep_running
         self._host.workers = True
         self._runner.has_wsgi = True
         vars(self).pop("state", None)

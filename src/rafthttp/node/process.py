@@ -9,6 +9,7 @@ from typing import Final
 
 from rafthttp.features.queues.calls import Ask
 from rafthttp.host.host import Host
+from rafthttp.host.passing import Passer
 from rafthttp.host.place.origin import Origin
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.role import Decision, Occasion, ProcessRole
@@ -37,7 +38,7 @@ class NodeProcess(ProcessParts):
     def __init__(
         self,
         runner: Runner,
-        host: Host,
+        passer: Passer,
         given: GivenState,
         typed: TypedState | None,
         forget_state: Callable[[], object],
@@ -45,7 +46,7 @@ class NodeProcess(ProcessParts):
         between_tests: BetweenTests,
         ask: Ask,
     ) -> None:
-        super().__init__(runner, host, given, typed)
+        super().__init__(runner, passer, given, typed)
         self._forget_state = forget_state
         self._thread = thread
         self.between_tests: Final = between_tests

@@ -19,7 +19,7 @@ from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.features.memory_warning import warn_of_state_in_memory
 from rafthttp.host.copy.link import Link
 from rafthttp.host.copy.worker_parts import WorkerParts
-from rafthttp.host.guesses.runners import has_test_runner, note_real_member
+from rafthttp.host.guesses.runners import has_test_runner, is_test_process, note_real_member
 from rafthttp.host.host import Host
 from rafthttp.host.place.reads_dir import find_reads_dir
 from rafthttp.host.protocol.questions import REPORT, MemberStatus, WorkerQuestion, ask_blocking
@@ -50,6 +50,7 @@ from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.runtime.claims import check_unclaimed
 from rafthttp.raft.types import State
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 _STATUS_SECONDS: Final = 2.0
 """A WSGI worker waits this long for the status of a member that has started."""
@@ -66,7 +67,7 @@ class Runner:
         ended_run: This keeps a test's state if the event loop of a request ends.
         has_wsgi: The node was added to a WSGI application, or mounted without a copy.
         has_mount: The node was added to an ASGI application.
-        mount_has_copy: `Node.mount` got this value for `copy`.
+        mount_wants_copy: `Node.mount` got this value for `copy`.
         has_client: The node was given to a `Client`.
         generation: This identifies the process that has started the node. A forked child has
             another generation, and must not use the parts that it has inherited.
@@ -107,7 +108,7 @@ class Runner:
         self.has_wsgi = False
         self.has_mount = False
         self.has_client = False
-        self.mount_has_copy = True
+        self.mount_wants_copy = True
         self.generation = 0
         self.caller_starts_jobs = False
         self.delays_tasks = False
@@ -136,6 +137,16 @@ class Runner:
     def keeps_data(self) -> bool:
         """Whether the state outlives the latest start."""
         return self.settings.data_dir is not None or self.arguments.stores is not None
+
+    @property
+    def mount_has_copy(self) -> bool:
+        """Whether a mounted node starts on the event loop of its application.
+
+        Without a member process, it does so even if it wants no copy. A test's member has a thread.
+        """
+        if self.mount_wants_copy or HAS_MEMBER_PROCESS:
+            return self.mount_wants_copy
+        return self._host.private_place is None and not is_test_process()
 
     @property
     def lacks_state(self) -> bool:
@@ -192,6 +203,11 @@ class Runner:
             return Obstacle(text, "is not running: it was stopped")
         if self._host.run_role is not None:
             return Obstacle(f"{self._name} is starting", "is starting")
+        if self.has_wsgi and not HAS_MEMBER_PROCESS:
+            return Obstacle(
+                f"{self._name} runs in the process of the web server, from its first request on."
+                " Call commands and queries with `Client(node)`"
+            )
         if self.has_wsgi and self._host.uses_workers:
             return Obstacle(
                 f"{self._name} runs in the member process, and this process of the application"

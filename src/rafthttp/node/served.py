@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues.tasks import TaskRegistry
-from rafthttp.host.host import Host
+from rafthttp.host.passing import Passer
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.member.given_state import GivenState, TypedState
@@ -21,15 +21,17 @@ class ProcessParts:
     Attributes:
         runner: This starts and stops the member or the worker.
         host: This knows the role of the process, and where the host's member is.
+        passer: This gives the member the connections that a web server has accepted.
         given: The node was given this state machine.
         typed: This is None unless that is a `StateMachine`.
     """
 
     def __init__(
-        self, runner: Runner, host: Host, given: GivenState, typed: TypedState | None
+        self, runner: Runner, passer: Passer, given: GivenState, typed: TypedState | None
     ) -> None:
         self.runner: Final = runner
-        self.host: Final = host
+        self.host: Final = passer.host
+        self.passer: Final = passer
         self.given: Final = given
         self.typed: Final = typed
 

@@ -93,7 +93,7 @@ async def test_the_program_may_still_start_the_node_and_a_stop_is_final(caplog):
 async def test_a_failed_start_is_logged_once_hidden_in_answers_and_tried_again(
     tmp_path, caplog, monkeypatch
 ):
-    monkeypatch.setattr(first_request, "_RETRY_SECONDS", 0)
+    monkeypatch.setattr(first_request, "RETRY_SECONDS", 0)
     (tmp_path / "data").touch()
     node = Node(Count, data_dir=tmp_path / "data")
     async with client_of(application(node)) as client:

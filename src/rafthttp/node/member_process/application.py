@@ -57,9 +57,14 @@ def import_node(order: LaunchOrder) -> ServedNode:
             # A listed module may be missing itself, because newer code has removed it.
             if not f"{name}.".startswith(f"{error.name}."):
                 raise
+    close_connections_after_jobs(node)
+    return node
+
+
+def close_connections_after_jobs(node: ServedNode) -> None:
+    """If Django is loaded, let each job and task of a node close its database connections."""
     if "django.db" in sys.modules:
         node.job.wrap(_closing_connections)
-    return node
 
 
 def _import_origin(order: LaunchOrder) -> ServedNode:

@@ -183,8 +183,12 @@ class MemberThread:
         lifetime = self._node.process.runner.lifetime
         await lifetime.start()
         stack.push_async_callback(lifetime.stop, 0)
-        if HAS_MEMBER_PROCESS:  # `Client` needs no socket in this process
+        if HAS_MEMBER_PROCESS:
             self._open_local_socket(stack)
+        else:  # for a test client's probes; `Client` needs no socket in this process
+            passed = PassedSockets(self._node)
+            stack.push_async_callback(passed.close)
+            passed.take_from_threads(stack)
 
     def _open_local_socket(self, stack: AsyncExitStack) -> None:
         """Serve a test client's probes, the metrics, and the clients of forked children."""

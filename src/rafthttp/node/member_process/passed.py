@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import socket
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import Final
 
@@ -60,6 +60,24 @@ class PassedSockets:
         keep_from_children(connection)
         # If this were cancelled, uvloop would close the transport without telling its protocol.
         await asyncio.shield(start_task(self._open_stream(connection, request)))
+
+    def take_from_threads(self, stack: AsyncExitStack) -> None:
+        """Take the connections that this process's own threads pass, until `stack` is closed."""
+        loop = asyncio.get_running_loop()
+        passer = self._node.process.passer
+
+        def take(connection: socket.socket, request: PassedRequest) -> None:
+            own_connection = connection.dup()
+            adoption = self.adopt(own_connection, request)
+            try:
+                loop.call_soon_threadsafe(start_task, adoption)
+            except RuntimeError:
+                adoption.close()
+                own_connection.close()
+                raise ConnectionRefusedError("the member's event loop has ended") from None
+
+        passer.take_here = take
+        stack.callback(setattr, passer, "take_here", None)
 
     async def _open_stream(self, connection: socket.socket, request: PassedRequest) -> None:
         loop = asyncio.get_running_loop()

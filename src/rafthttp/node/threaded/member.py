@@ -24,6 +24,7 @@ from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.support.thread_loop import new_thread_loop
 from rafthttp.support.tracebacks import ShortTraceback
+from rafthttp.system import HAS_MEMBER_PROCESS
 
 if TYPE_CHECKING:
     from http.server import BaseHTTPRequestHandler
@@ -124,6 +125,8 @@ class ThreadedMember:
         stack.push_async_callback(self._passed.close)
         if given_role() is not ProcessRole.TEST:
             await self._open_port(stack)
+        if not HAS_MEMBER_PROCESS:
+            self._passed.take_from_threads(stack)
         try:
             await node.start()
         except DirectoryInUseError as error:

@@ -26,8 +26,9 @@ from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.node")
 
-_RETRY_SECONDS: Final = 1.0
+RETRY_SECONDS: Final = 1.0
 """The pause after a failed start. The previous process may still have locked the data directory."""
+START_FAILED: Final = "the node could not start, and tries again at later requests: %s"
 
 
 class FirstRequest:
@@ -137,10 +138,9 @@ class FirstRequest:
         try:
             await runner.start(caller)
         except Exception as error:  # noqa: BLE001 - the application's other routes go on
-            self._retry_at = monotonic() + _RETRY_SECONDS
+            self._retry_at = monotonic() + RETRY_SECONDS
             if str(error) != runner.start_error:
-                text = "the node could not start, and tries again at later requests: %s"
-                _log.error(text, error, exc_info=not isinstance(error, RaftHttpError))
+                _log.error(START_FAILED, error, exc_info=not isinstance(error, RaftHttpError))
             runner.start_error = str(error)
             return
         runner.start_error = None

@@ -126,7 +126,7 @@ class WsgiFront:
                 )
             return _respond(no_plain_socket(str(error)), start_response)
         with ExitStack() as cleanup:
-            with socket.socket(fileno=os.dup(descriptor)) as connection:
+            with socket.socket(fileno=socket.dup(descriptor)) as connection:
                 refusal = self._pass_on(environ, path, descriptor, connection, cleanup)
                 if refusal is not None:
                     refuse(connection, environ["REQUEST_METHOD"], refusal)
@@ -164,7 +164,7 @@ class WsgiFront:
         except RequestRefusedError as error:
             return text_response(error.status, str(error), close=True)
         finally:
-            cleanup.callback(DeadEnd(descriptor).close)
+            cleanup.callback(DeadEnd(environ, descriptor).close)
         if read_ahead:
             request = _build_request(environ, path, _header_fields(environ), read_ahead())
         else:

@@ -13,6 +13,8 @@ from collections.abc import Callable
 from typing import Any, Final
 from wsgiref.types import WSGIEnvironment
 
+from rafthttp.system import SOCKETS_ARE_FILES
+
 _UWSGI_HTTP: Final = ("http-socket", "http11-socket")
 _UWSGI_ROUTERS: Final = ("http", "https", "https2")
 
@@ -35,9 +37,7 @@ def descriptor_of(environ: WSGIEnvironment) -> int:
     """
     if "uwsgi.version" in environ:
         return _uwsgi_descriptor(sys.modules["uwsgi"])
-    sock = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
-    if sock is None:  # Django's
-        sock = getattr(getattr(_file_of(environ), "raw", None), "_sock", None)
+    sock = _socket_of(environ)
     if sock is None:
         raise NoPlainSocketError(f"{environ.get('SERVER_SOFTWARE', 'its server')} shows no socket")
     if hasattr(sock, "cipher"):
@@ -45,6 +45,14 @@ def descriptor_of(environ: WSGIEnvironment) -> int:
     if not environ.get("SERVER_PROTOCOL", "").startswith("HTTP/1."):
         raise NoPlainSocketError("the request is not HTTP/1")
     return int(sock.fileno())
+
+
+def _socket_of(environ: WSGIEnvironment) -> Any:
+    """Return the web server's socket object, or None. uWSGI has only a descriptor."""
+    sock = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
+    if sock is None:  # Django's
+        sock = getattr(getattr(_file_of(environ), "raw", None), "_sock", None)
+    return sock
 
 
 def has_http_socket() -> bool:
@@ -111,11 +119,16 @@ class DeadEnd:
     member, too.
     """
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, environ: WSGIEnvironment, descriptor: int) -> None:
         replacement, self._peer = socket.socketpair()
         with replacement:
             self._peer.shutdown(socket.SHUT_WR)
-            os.dup2(replacement.fileno(), descriptor, inheritable=False)
+            if SOCKETS_ARE_FILES:
+                os.dup2(replacement.fileno(), descriptor, inheritable=False)
+            else:  # give the server's object another socket; its files keep referring to it
+                server_socket = _socket_of(environ)
+                socket.close(socket.SocketType.detach(server_socket))
+                socket.SocketType.__init__(server_socket, fileno=replacement.detach())
 
     def close(self) -> None:
         """Close the other end of the socket. The server must have written its response."""

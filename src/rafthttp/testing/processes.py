@@ -24,10 +24,10 @@ from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import read_lines, write_secret
-from rafthttp.member.data_dirs import temporary_directory
 from rafthttp.member.membership.form_cluster import form_cluster
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.support.temporary import temporary_directory
 from rafthttp.support.tracebacks import ShortTraceback
 from rafthttp.testing.comparison import NotNowError, are_equal, states_of
 from rafthttp.testing.hosts import roles

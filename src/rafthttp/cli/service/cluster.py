@@ -30,7 +30,7 @@ from rafthttp.cli.output import (
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.http.security.secret_files import copy_shared_secret
-from rafthttp.member.data_dirs import temporary_directory
+from rafthttp.support.temporary import temporary_directory
 
 if TYPE_CHECKING:
     import httpx

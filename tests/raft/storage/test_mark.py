@@ -6,6 +6,7 @@ flushes, together with an older mark, which is never flushed.
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import random
@@ -18,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
-from rafthttp.raft.storage.mark import MARK_FILE, CommitMark, MarkFile
+from rafthttp.raft.storage.mark import MARK_FILE, CommitMark, MarkFile, lost_writes
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
 from rafthttp.raft.types import LogBatch, LogWrite, ServerID, Term
 
@@ -359,3 +360,14 @@ def test_without_the_mark_the_same_flips_go_unnoticed(tmp_path: Path) -> None:
     counts = outcomes(tmp_path, tmp_path / "data", expected, 40, mark=False)
     assert counts["lost silently"] >= 35, counts
     store.close()
+
+
+def test_without_hard_links_the_first_refused_log_is_kept_as_a_copy(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EPERM, "no hard links")
+
+    monkeypatch.setattr(os, "link", refuse)
+    for content in (b"first", b"second"):
+        (tmp_path / WAL_FILE).write_bytes(content)
+        lost_writes(tmp_path / DATABASE_FILE, CommitMark(1, 2), CommitMark(1, 1))
+    assert (tmp_path / f"{WAL_FILE}.refused").read_bytes() == b"first"

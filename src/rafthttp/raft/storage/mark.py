@@ -16,6 +16,7 @@ missing or damaged is ignored, because the database may well be complete.
 from __future__ import annotations
 
 import os
+import shutil
 import struct
 from contextlib import suppress
 from pathlib import Path
@@ -23,7 +24,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from rafthttp.raft.errors import CorruptLogError
-from rafthttp.raft.storage.private_files import open_file
+from rafthttp.raft.storage.private_files import NEW_FILE, open_file
 from rafthttp.raft.storage.system import read_start, write_at
 from rafthttp.raft.types import Index
 
@@ -84,12 +85,20 @@ def lost_writes(path: Path, seen: CommitMark, here: CommitMark) -> CorruptLogErr
         seen: The mark of the last commit.
         here: The mark of the last commit that the database has.
     """
-    wal = f"{path}-wal"
     with suppress(OSError):
-        os.link(wal, f"{wal}.refused")
+        _link_or_copy(Path(f"{path}-wal"), Path(f"{path}-wal.refused"))
     gone = "the last term, vote or truncation"
     if seen.last_index > here.last_index:
         gone = f"entries {here.last_index + 1} to {seen.last_index}"
     return CorruptLogError(
         f"{path} has lost acknowledged writes ({gone}). Do not restore an older copy of the file"
     )
+
+
+def _link_or_copy(source: Path, target: Path) -> None:
+    """Keep the content of a file under a new name, or raise `OSError`."""
+    try:
+        os.link(source, target)
+    except OSError:  # the file system may have no hard links
+        with source.open("rb") as original, open(open_file(target, NEW_FILE), "wb") as copy:
+            shutil.copyfileobj(original, copy)

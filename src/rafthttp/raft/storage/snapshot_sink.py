@@ -70,7 +70,7 @@ class FileSnapshotSink:
         partial.mkdir(DIRECTORY_MODE)
         try:
             self._file = (partial / STATE_FILE).open("xb", buffering=0)
-            (partial / STATE_FILE).chmod(FILE_MODE)
+            _make_private(partial / STATE_FILE)
         except BaseException:
             remove_partial(partial)
             raise
@@ -209,7 +209,7 @@ class FileSnapshotSink:
         if len(data) > META_SIZE_BYTES_MAX:
             raise StorageError("its configuration is too large")
         with (self._partial / META_FILE).open("xb") as file:
-            (self._partial / META_FILE).chmod(FILE_MODE)
+            _make_private(self._partial / META_FILE)
             file.write(data)
             file.flush()
             flush(file.fileno())
@@ -232,6 +232,12 @@ class FileSnapshotSink:
         with suppress(OSError):
             self._file.close()
         remove_partial(self._partial)
+
+
+def _make_private(path: Path) -> None:
+    """Set the mode of a file, if its file system has modes. Its directory is private already."""
+    with suppress(OSError):
+        path.chmod(FILE_MODE)
 
 
 def remove_partial(partial: Path) -> None:

@@ -17,6 +17,8 @@ from itertools import chain, compress, cycle, repeat, tee
 from operator import call
 from typing import Any, Final, NoReturn
 
+from rafthttp.system import IS_FREE_THREADED
+
 _PLATFORM: Final[str] = sys.platform
 
 # Linux has the same numbers on all common processors.
@@ -58,7 +60,7 @@ def fork_with_pipe(run: Callable[[int], NoReturn], pipe_size_bytes: int) -> tupl
 def _c_api() -> ctypes.PyDLL:
     """Return the functions of the C library and of Python. Their calls keep the global lock."""
     # The system libraries of macOS do not survive a fork, and `_fork` relies on the global lock.
-    if _PLATFORM != "linux" or "t" in getattr(sys, "abiflags", ""):
+    if _PLATFORM != "linux" or IS_FREE_THREADED:
         raise OSError("that needs Linux, and a Python with the global interpreter lock")
     c_api = ctypes.PyDLL(None, use_errno=True)
     current, main = c_api.PyInterpreterState_Get, c_api.PyInterpreterState_Main

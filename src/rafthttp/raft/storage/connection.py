@@ -27,6 +27,12 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.reserve import is_out_of_space
 from rafthttp.raft.storage.wal import WAL_KEPT_BYTES
+from rafthttp.system import IS_FREE_THREADED
+
+_CACHED_STATEMENTS: Final = 0 if IS_FREE_THREADED else 128
+"""sqlite keeps a closed database open and locked until its last statement is freed. Free-threaded
+Python leaves that to the thread that has made the statement, which may be asleep. So no statement
+may outlast its call there. 128 is Python's default."""
 
 
 class _SqliteConnection(sqlite3.Connection):
@@ -67,7 +73,13 @@ def connect(path: Path) -> sqlite3.Connection:
     os.close(open_file(path, os.O_RDWR | os.O_CREAT))
     # The store begins and ends transactions itself (isolation_level=None). No other process may use
     # the database, so waiting for its lock would be useless (timeout=0).
-    connection = _SqliteConnection(path, timeout=0, isolation_level=None, check_same_thread=False)
+    connection = _SqliteConnection(
+        path,
+        timeout=0,
+        isolation_level=None,
+        check_same_thread=False,
+        cached_statements=_CACHED_STATEMENTS,
+    )
     _open.add(connection)
     try:
         connection.text_factory = bytes

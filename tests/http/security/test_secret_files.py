@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import random
 import struct
@@ -198,3 +199,25 @@ def test_a_member_that_signs_with_the_comment_is_explained_once(is_comment_first
         assert not upgraded.check_request("GET", "", Headers(earlier.sign_request("-", "GET", "")))
     assert caplog.text.count("secret, line 2), and earlier releases sign") == is_comment_first
     assert "Ansible" not in caplog.text
+
+
+@pytest.mark.parametrize("number", [errno.EPERM, errno.EOPNOTSUPP, errno.EIO])
+def test_without_hard_links_one_of_many_writers_makes_the_file(tmp_path, monkeypatch, number):
+    def refuse(*_):
+        raise OSError(number, "no hard links")
+
+    def write(secret):
+        try:
+            secret_files.write_secret(path, secret)
+        except FileExistsError:
+            return None
+        return secret
+
+    monkeypatch.setattr(os, "link", refuse)
+    path = tmp_path / "volume" / "secret"
+    path.parent.mkdir()
+    with ThreadPoolExecutor(8) as threads:
+        (winner,) = filter(None, threads.map(write, "abcdefgh"))
+    assert path.read_text() == f"{winner}\n"
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert list(path.parent.iterdir()) == [path]

@@ -10,6 +10,7 @@ the same user on the same machine share; `shared_secret_file` creates it.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import os
 import re
@@ -272,9 +273,35 @@ def write_secret(path: str | Path, secret: str) -> None:
             file.write(f"{secret}\n")
             file.flush()
             flush(file.fileno())
-        os.link(new, path)
+        _publish(new, path)
     finally:
-        new.unlink()  # Windows cannot remove a file that is open
+        new.unlink(missing_ok=True)  # Windows cannot remove a file that is open
+
+
+def _publish(new: Path, path: Path) -> None:
+    """Give a file a name that no other file has, or raise `FileExistsError`."""
+    if sys.platform == "win32":
+        new.rename(path)  # this replaces no file on Windows
+        return
+    import fcntl
+
+    try:
+        os.link(new, path)
+    except FileExistsError:
+        raise
+    except OSError:
+        # Without hard links, writers take turns, because a rename would replace another's secret.
+        lock_path = path.with_name(f".{path.name}.rafthttp-lock")
+        with lock_path.open("ab") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            is_taken = os.path.lexists(path)
+            if not is_taken:
+                new.rename(path)
+        # Writers need the same lock only until the name is taken.
+        with suppress(OSError):
+            lock_path.unlink()
+        if is_taken:
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
 
 
 def new_secret() -> str:

@@ -34,7 +34,7 @@ from rafthttp.http import (
     raft_protocol,
     require_all,
 )
-from rafthttp.http.servers.dual_stack import listen_in_other_family
+from rafthttp.http.servers.dual_stack import listen_in_other_family, listen_where_possible
 from rafthttp.interpreter.collector import collect_rarely
 from rafthttp.kv.app import create_app
 from rafthttp.kv.state import KeyValues
@@ -294,11 +294,9 @@ def _authorize(options: ServeOptions) -> Authorize | None:
 def _bind(address: tuple[str, int], *, is_dual_stack: bool) -> list[socket.socket]:
     host, port = address
     try:
-        family, _, _, _, resolved = socket.getaddrinfo(
-            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )[0]
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         with ExitStack() as on_failure:
-            listener = socket.create_server((resolved[0], port), family=family, backlog=_BACKLOG)
+            listener = next(listen_where_possible(addresses, _BACKLOG, is_dual_stack=is_dual_stack))
             on_failure.enter_context(listener)
             others = listen_in_other_family(listener, _BACKLOG) if is_dual_stack else []
             on_failure.pop_all()

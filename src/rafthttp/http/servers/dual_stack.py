@@ -7,13 +7,47 @@ from __future__ import annotations
 
 import errno
 import socket
-from typing import Final
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
 
 _OTHER_WILDCARDS: Final = {
     "0.0.0.0": (socket.AF_INET6, "::"),  # noqa: S104 - the user has asked for all addresses
     "::": (socket.AF_INET, "0.0.0.0"),  # noqa: S104 - the same
 }
 _NO_SUCH_FAMILY: Final = (errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EADDRNOTAVAIL)
+
+
+def listen_where_possible(
+    addresses: Iterable[tuple[Any, ...]], backlog: int, *, is_dual_stack: bool
+) -> Iterator[socket.socket]:
+    """Yield a listening socket for each of a host's addresses that this machine has.
+
+    A container without IPv6 still lists `::1` for `localhost`.
+
+    Args:
+        addresses: The result of `getaddrinfo`.
+        backlog: As for `listen`.
+        is_dual_stack: Whether `[::]` and `0.0.0.0` may stand in for each other.
+
+    Raises:
+        OSError: The machine has none of the addresses, or a port is in use or forbidden.
+    """
+    distinct = list(dict.fromkeys((family, address) for family, *_, address in addresses))
+    failures = []
+    for family, address in distinct:
+        try:
+            yield socket.create_server(address, family=family, backlog=backlog)
+        except OSError as error:
+            if error.errno not in _NO_SUCH_FAMILY:
+                raise
+            failures.append(error)
+    if len(failures) < len(distinct):
+        return
+    host, port = distinct[0][1][:2]
+    if not is_dual_stack or host not in _OTHER_WILDCARDS:
+        raise failures[0]
+    family, wildcard = _OTHER_WILDCARDS[host]
+    yield socket.create_server((wildcard, port), family=family, backlog=backlog)
 
 
 def listen_in_other_family(listening: socket.socket, backlog: int) -> list[socket.socket]:

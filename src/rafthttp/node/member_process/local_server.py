@@ -6,13 +6,13 @@ import asyncio
 import os
 import socket
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
-from typing import Final, TypeAlias
+from contextlib import ExitStack, suppress
+from typing import TypeAlias
 
+from rafthttp.host.place.listening import listen_at
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.signposts import is_own_user
 from rafthttp.interpreter.forks import keep_from_children
-from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.support.frames import receive_descriptors
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -20,8 +20,6 @@ Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
 """Serves a non-blocking connection whose first byte was read. Only `PASSED` comes with a
 descriptor, which the function then owns. The connection is closed when the function returns, unless
 it was detached."""
-
-_BACKLOG: Final = 1024
 
 
 class LocalServer:
@@ -32,11 +30,14 @@ class LocalServer:
             directory.
         services: maps the first byte of a connection to the function that serves it.
         owner: the id of the node, for the log.
+
+    Raises:
+        ConfigError: no directory can hold the socket.
     """
 
     def __init__(self, place: MemberPlace, services: Mapping[bytes, Serve], owner: str) -> None:
         self._place = place
-        self._path = place.socket
+        self._files = ExitStack()
         self._services = services
         self._tasks = BackgroundTasks(owner)
         self._open_socket()
@@ -44,24 +45,17 @@ class LocalServer:
     async def listen_again(self) -> None:
         """Make the socket again, after another program has removed it."""
         await self._tasks.stop("accepts local connections")
-        self._listening.close()
+        self._files.close()
         self._open_socket()
 
     def _open_socket(self) -> None:
-        self._path.unlink(missing_ok=True)
-        self._listening = keep_from_children(socket.socket(socket.AF_UNIX))
-        self._place.bind(self._listening)
-        self._path.chmod(FILE_MODE)  # nobody can connect before `listen`
-        self._listening.listen(_BACKLOG)
-        self._listening.setblocking(False)
+        self._listening = self._files.enter_context(listen_at(self._place))
         self._tasks.keep("accepts local connections", self._accept_connections)
 
     async def close(self) -> None:
         """Remove the socket, and end all connections. Idempotent."""
         await self._tasks.stop("accepts local connections")
-        if self._listening.fileno() >= 0:
-            self._path.unlink(missing_ok=True)
-            self._listening.close()
+        self._files.close()
         await self._tasks.close()
 
     async def _accept_connections(self) -> None:

@@ -345,12 +345,13 @@ class HostMember(ABC):
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             self._note_servers()
-            if self._place.directory != self._place.data_dir and not self._place.socket.exists():
+            if self._place.has_lost_temporary_socket():
                 _log.warning(
                     "%s: %s was removed, and is made again", self._name, self._place.socket
                 )
-                self._occupation.close()
-                self._occupation = await self._occupy()
+                if self._place.directory != self._place.data_dir:
+                    self._occupation.close()
+                    self._occupation = await self._occupy()
                 await server.listen_again()
 
     def _note_servers(self) -> None:

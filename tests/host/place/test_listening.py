@@ -1,0 +1,118 @@
+"""A member's socket stays private, and is found, where the data directory cannot hold it."""
+
+import errno
+import os
+import shutil
+import socket
+import stat
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from rafthttp import ConfigError
+from rafthttp.host.place import place as place_module
+from rafthttp.host.place.listening import listen_at
+from rafthttp.host.place.place import MemberPlace
+from rafthttp.member import data_dirs
+
+
+@pytest.fixture
+def place():
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:  # short enough for a socket on macOS
+        yield MemberPlace(Path(name), Path(name))
+
+
+def refuse_sockets(monkeypatch, directory, number=errno.EOPNOTSUPP):
+    real_bind = socket.socket.bind
+
+    def bind(sock, name):
+        if Path(name).is_relative_to(directory):
+            Path(name).touch()  # as exFAT does
+            raise OSError(number, os.strerror(number))
+        real_bind(sock, name)
+
+    monkeypatch.setattr(socket.socket, "bind", bind)
+
+
+def check_moved_socket(place):
+    with listen_at(place) as listening:
+        path = Path(listening.getsockname())
+        assert stat.filemode(path.stat().st_mode) == "srw-------"
+        assert stat.filemode(path.parent.stat().st_mode) == "drwx------"
+        # A client that has followed a signpost knows only the directory.
+        for known in (place, MemberPlace(place.directory)):
+            with known.connect(1) as sock:
+                assert sock.getpeername() == str(path)
+    assert not path.parent.exists()
+    assert not list(place.directory.iterdir())
+
+
+def test_in_an_ordinary_directory_the_socket_is_where_earlier_releases_look(place):
+    place.socket.write_text("left by a member that was killed in a shared folder")
+    with listen_at(place), socket.socket(socket.AF_UNIX) as sock:
+        assert sock.connect_ex(str(place.data_dir / "member.sock")) == 0
+
+
+@pytest.mark.parametrize("number", [errno.EOPNOTSUPP, errno.EPERM, errno.EIO, errno.EINVAL])
+def test_the_socket_moves_out_of_a_directory_without_sockets(place, monkeypatch, number):
+    refuse_sockets(monkeypatch, place.directory, number)
+    check_moved_socket(place)
+
+
+def test_the_socket_moves_out_of_a_directory_that_shows_one_mode(place, monkeypatch):
+    def chmod(path, mode):
+        os.chmod(path, 0o777 if path == place.socket else mode)
+
+    monkeypatch.setattr(Path, "chmod", chmod)
+    check_moved_socket(place)
+
+
+def test_a_process_with_another_temporary_directory_finds_the_socket(place, monkeypatch):
+    refuse_sockets(monkeypatch, place.directory)
+    with listen_at(place) as listening:
+        monkeypatch.setattr(data_dirs, "temporary_parent", lambda: "/elsewhere")
+        with place.connect(1) as sock:
+            assert sock.getpeername() == listening.getsockname()
+
+
+def test_the_member_notices_that_its_moved_socket_was_removed(place, monkeypatch):
+    refuse_sockets(monkeypatch, place.directory)
+    with listen_at(place) as listening:
+        assert not place.has_lost_temporary_socket()
+        shutil.rmtree(Path(listening.getsockname()).parent)
+        assert place.has_lost_temporary_socket()
+    check_moved_socket(place)
+
+
+@pytest.mark.parametrize("content", ["", "\0", "{directory}/other.sock"])
+def test_a_file_that_names_no_members_socket_is_not_followed(place, content):
+    place.socket.write_text(content.format(directory=place.directory))
+    with socket.socket(socket.AF_UNIX) as other:
+        other.bind(str(place.directory / "other.sock"))
+        other.listen()
+        with pytest.raises(ConnectionRefusedError, match="names no socket"):
+            place.connect(1)
+
+
+def test_one_line_names_the_cause_if_no_directory_has_sockets(place, monkeypatch):
+    refuse_sockets(monkeypatch, "/", errno.EPERM)
+    with pytest.raises(ConfigError) as refusal, listen_at(place):
+        pass
+    (line,) = str(refusal.value).splitlines()
+    assert line.startswith(f"{place.directory} cannot hold the member's Unix socket (Operation not")
+    assert "nor can /tmp (Operation not permitted)" in line
+    assert not list(place.directory.iterdir())
+
+
+def test_root_may_use_a_directory_in_which_its_own_files_get_another_owner(place, monkeypatch):
+    lock = place.directory / "lock"
+    lock.touch()
+    if os.geteuid() == 0:
+        os.chown(lock, 1000, -1)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(place_module, "_find_owner_of_new_files", lambda _: lock.stat().st_uid)
+    place.prepare()
+    monkeypatch.setattr(place_module, "_find_owner_of_new_files", lambda _: 0)
+    with pytest.raises(ConfigError, match="belongs to user"):
+        place.prepare()

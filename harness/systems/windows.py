@@ -14,16 +14,21 @@ import threading
 import urllib.error
 import urllib.request
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import psutil
 
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness import waiting
 
 ROOT: Final = Path(__file__).parents[2]
 # An import would also load the rest of `harness.pages`, which needs Unix.
 block: Final = runpy.run_path(str(ROOT / "harness/pages/markdown.py"))["block"]
+
+TIMEOUT_SECONDS: Final = 240.0
+"""Under Wine on a busy machine, the start of a web server can take more than a minute."""
+wait_until: Final = partial(waiting.wait_until, timeout=TIMEOUT_SECONDS)
 
 
 class Started:

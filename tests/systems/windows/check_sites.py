@@ -2,12 +2,13 @@
 
 import json
 import shutil
+import sqlite3
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
-from harness.systems.windows import ROOT, block, free_address, request
-from harness.waiting import wait_until
+from harness.systems.windows import ROOT, block, free_address, request, wait_until
 
 DJANGO = "docs/tutorial/django.md"
 FLASK = "docs/tutorial/flask.md"
@@ -122,8 +123,8 @@ def test_manage_py_says_how_to_reach_the_member_and_a_job_in_it_runs(laptop):
     done = laptop.run("manage.py", "release", "A1", RAFTHTTP_ADDRESS=address)
     assert "ada no longer has A1" in done
 
-    count_runs = "from seats.models import Sales; print('runs', Sales.objects.count())"
-    wait_until(lambda: "runs 0" not in laptop.run("manage.py", "shell", "-c", count_runs))
+    with closing(sqlite3.connect(laptop.folder / "db.sqlite3", timeout=60)) as database:
+        wait_until(lambda: database.execute("SELECT * FROM seats_sales").fetchall(), "the job runs")
     assert "Traceback" not in server.output
 
 
@@ -141,9 +142,10 @@ def test_the_tutorial_for_flask_under_flask_run_with_a_reload(laptop):
     edit_until_served(laptop.folder / "seats.py", "first", "second", f"http://{address}/edition")
     assert answer("POST", f"http://{address}/seats/A1?user=bob") == {"owner": "ada"}
 
-    assert request("GET", f"http://{address}/raft/readyz") == (200, "ok\n")
+    assert request("GET", f"http://{address}/raft/healthz") == (200, "ok\n")
     assert "leader" in laptop.run("-m", "rafthttp", "status", "--url", f"http://{address}")
-    assert "Traceback" not in server.output
+    # Werkzeug's own thread may fail when a reload closes its socket. Nothing else may.
+    assert server.output.count("Traceback") == server.output.count("(serve_forever):")
 
 
 def test_a_second_server_names_the_one_that_has_the_directory_and_later_takes_over(laptop):

@@ -21,6 +21,7 @@ from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import format_address
 from rafthttp.raft.transport.tls_handshake import HANDSHAKE_FAILED, accept_tls, shut_down
+from rafthttp.system import SELECTED_SOCKETS_MAX
 
 if sys.platform != "win32":
     import resource
@@ -70,6 +71,9 @@ _with_large_head: dict[AcceptedConnection, None] = {}
 
 _client_streams: set[asyncio.Task[None]] = set()
 """Each of these tasks serves a call stream of a client, at the port or at the local socket."""
+
+_accepted: set[socket.socket] = set()
+"""The accepted sockets, if an event loop can watch only so many. Some may be closed by now."""
 
 
 class AcceptedConnection:
@@ -153,7 +157,8 @@ def _make_room() -> None:
 def descriptors_max() -> int:
     """Return how many files and sockets this process may have open."""
     if sys.platform == "win32":
-        return 1 << 24  # its limit of handles
+        assert SELECTED_SOCKETS_MAX is not None, "this limit is far below that of its handles"
+        return SELECTED_SOCKETS_MAX
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
@@ -161,6 +166,19 @@ def clients_max() -> int:
     """Return how many connections of clients `Listener` and `raft_protocol()` keep open."""
     descriptors = descriptors_max()
     return min(descriptors - descriptors // NODE_SHARE, CLIENTS_MAX)
+
+
+def _is_loop_full() -> bool:
+    """Return whether further connections could end the event loop, before `accept` would fail.
+
+    `_make_room` closes no connection that is being answered. Those get half of the node's share.
+    """
+    if SELECTED_SOCKETS_MAX is None:
+        return False
+    limit = SELECTED_SOCKETS_MAX - SELECTED_SOCKETS_MAX // (2 * NODE_SHARE)
+    if len(_accepted) >= limit:
+        _accepted.difference_update([sock for sock in _accepted.copy() if sock.fileno() < 0])
+    return len(_accepted) >= limit
 
 
 class SocketAcceptor:
@@ -217,21 +235,30 @@ class SocketAcceptor:
 
     def _accept(self) -> bool:
         """Accept one connection, and return whether there was one."""
-        loop = asyncio.get_running_loop()
+        if _is_loop_full():
+            self._pause()
+            return False
         try:
             connection, address = self.listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return False  # no client waits, or it has left
         except OSError:
-            loop.remove_reader(self.listening)
-            loop.call_later(_PAUSE_SECONDS, self._listen)
+            self._pause()
             return False
+        if SELECTED_SOCKETS_MAX is not None:
+            _accepted.add(connection)
         task = start_task(
             self._open(keep_from_children(connection, asyncio.get_running_loop()), address)
         )
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
         return True
+
+    def _pause(self) -> None:
+        """Leave new connections in the kernel's queue for a moment."""
+        loop = asyncio.get_running_loop()
+        loop.remove_reader(self.listening)
+        loop.call_later(_PAUSE_SECONDS, self._listen)
 
     async def _open(self, connection: socket.socket, address: object) -> None:
         context = self._context()

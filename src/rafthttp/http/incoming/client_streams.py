@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
+from rafthttp.http.descriptors.accepting import descriptors_max
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.incoming.calls import (
     Answer,
@@ -20,9 +20,6 @@ from rafthttp.http.security.access import Principal
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.raft.errors import RequestRefusedError
-
-if sys.platform != "win32":
-    import resource
 
 STREAMS_MAX: Final = 1024
 """Call streams of clients, but at most a quarter of the file descriptors. More get 503."""
@@ -82,7 +79,5 @@ def answer_while_allowed(
 
 def _streams_max() -> int:
     """Return the bound, which leaves file descriptors to members, the disk and the application."""
-    if sys.platform == "win32":
-        return STREAMS_MAX
-    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    descriptors = descriptors_max()
     return STREAMS_MAX if descriptors < 0 else min(STREAMS_MAX, descriptors // 4)

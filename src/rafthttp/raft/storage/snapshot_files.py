@@ -15,6 +15,7 @@ import os
 import re
 import shutil
 import threading
+import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -47,6 +48,7 @@ from rafthttp.raft.storage.snapshot_state import (
     read_error,
 )
 from rafthttp.raft.storage.snapshots import SNAPSHOT_VERSION, check_new
+from rafthttp.raft.storage.system import OPEN_FILE_ERRORS
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Configuration, Index, Term
 
@@ -55,6 +57,9 @@ _logger = logging.getLogger("rafthttp.raft.storage")
 # Term, index, and a number that grows, so that names sort by age. The pattern also keeps an id from
 # leading out of the directory, and the store from touching other files.
 _ID: Final = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9]{10}", re.ASCII)
+
+_RENAME_PAUSES: Final = (0.01, 0.03, 0.1, 0.3, 1.0)
+"""Seconds between the attempts on Windows, where a virus scanner opens new files for a moment."""
 
 
 class FileSnapshotStore:
@@ -146,7 +151,8 @@ class FileSnapshotStore:
     def open(self, snapshot_id: str) -> tuple[SnapshotMeta, BinaryIO]:
         """Open a snapshot after reading and checking its whole state.
 
-        The file stays readable when newer snapshots replace this one.
+        The file stays readable when newer snapshots replace this one. On Windows, the snapshot
+        stays in the store while it is open.
 
         Raises:
             CorruptSnapshotError: The snapshot is damaged. It is no longer listed.
@@ -188,7 +194,7 @@ class FileSnapshotStore:
                 shutil.copyfileobj(source, file)
                 file.flush()
                 flush(descriptor)
-            partial.rename(path)
+            _rename_patiently(partial, path)
         finally:
             partial.unlink(missing_ok=True)
         sync_directory(self._directory)
@@ -202,8 +208,11 @@ class FileSnapshotStore:
         """
         with self._mutex:
             for name in self._names():
-                if name < snapshot_id:
-                    self._remove(name)
+                if name < snapshot_id and not self._remove(name, _rename_patiently):
+                    raise StorageError(
+                        f"{self._directory / name} is still being read, as for a backup, and"
+                        " Windows cannot remove an open file. Try again when that has ended"
+                    )
             sync_directory(self._directory)
 
     def is_writing_older_than(self, snapshot_id: str) -> bool:
@@ -214,7 +223,8 @@ class FileSnapshotStore:
     def erase_older_than(self, snapshot_id: str) -> None:
         """Remove the snapshots before this one, including broken and abandoned ones.
 
-        A snapshot that is open stays readable. The files of `keep_file` stay.
+        A snapshot that is open stays readable, and on Windows it cannot be removed. The files of
+        `keep_file` stay.
 
         Raises:
             OSError, StorageError: Some of them may be left.
@@ -286,7 +296,7 @@ class FileSnapshotStore:
         """
         with self._mutex:
             final = partial.with_suffix("")
-            partial.rename(final)
+            _rename_patiently(partial, final)
             try:
                 sync_directory(self._directory)
             except BaseException:
@@ -386,16 +396,33 @@ class FileSnapshotStore:
         kept = {stored.meta.id for stored in self._load_all()[: self._retain]}
         newest = max(kept, default="")  # "" is less than any name
         for name in self._names():
-            if name not in kept and name < newest:
-                self._remove(name)
+            if name not in kept and name < newest and not self._remove(name, Path.rename):
+                _logger.info("Snapshot %s is still open. A later snapshot removes it.", name)
 
-    def _remove(self, name: str) -> None:
+    def _remove(self, name: str, rename: Callable[[Path, Path], object]) -> bool:
+        """Remove a snapshot. Return False if the system refuses that because it is open."""
         path = self._directory / name
         partial = path.with_name(name + PARTIAL_SUFFIX)
-        path.rename(partial)
+        try:
+            rename(path, partial)
+        except OPEN_FILE_ERRORS:
+            return False
         remove_partial(partial)
         self._reported.discard(name)
         self._broken.discard(name)
+        return True
+
+
+def _rename_patiently(path: Path, target: Path) -> None:
+    """Rename a file or a directory. If an open file prevents that, wait a short time for it."""
+    for pause in _RENAME_PAUSES:
+        try:
+            path.rename(target)
+        except OPEN_FILE_ERRORS:
+            time.sleep(pause)
+        else:
+            return
+    path.rename(target)
 
 
 def _number_in(name: str) -> int:

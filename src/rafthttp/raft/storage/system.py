@@ -11,6 +11,9 @@ import sys
 from typing import Final
 
 if sys.platform == "win32":
+    OPEN_FILE_ERRORS: Final[tuple[type[OSError], ...]] = (PermissionError,)
+    """A rename raises these while any process has the file open, or a file in the directory."""
+
     _LOCKED_BYTE: Final = 1 << 20
     """Far behind the content of a lock file: others cannot read a byte that is locked."""
 
@@ -40,6 +43,8 @@ if sys.platform == "win32":
 
 else:
     import fcntl
+
+    OPEN_FILE_ERRORS: Final[tuple[type[OSError], ...]] = ()
 
     def read_start(descriptor: int, size_bytes: int) -> bytes:
         """Read the first bytes of a file."""

@@ -33,6 +33,9 @@ HAS_UNIX_SOCKET_RULES: Final[bool] = not _IS_WINDOWS
 """Whether `SO_REUSEADDR` spares a port that another program listens on, and asyncio's default loop
 takes a reset connection quietly. On Windows, that loop reports an error, and may stop listening."""
 
+HAS_ESCAPE_SEQUENCES: Final[bool] = not _IS_WINDOWS
+"""Whether every terminal obeys escape sequences. A console of Windows may print them instead."""
+
 IS_FREE_THREADED: Final[bool] = "free-threading" in sys.version
 """Whether this Python was built without the global interpreter lock."""
 

@@ -1,5 +1,6 @@
 """Texts that commands print."""
 
+import errno
 import io
 import os
 import subprocess
@@ -69,3 +70,13 @@ def test_a_character_that_the_terminal_lacks_is_escaped(monkeypatch):
     monkeypatch.setattr(sys, "stdout", terminal)
     out("Köln €")
     assert terminal.buffer.getvalue() == b"K\xf6ln \\u20ac\n"
+
+
+def test_the_error_of_windows_for_a_closed_pipe_is_a_broken_pipe(monkeypatch) -> None:
+    class ClosedPipe(io.StringIO):
+        def write(self, _):
+            raise OSError(errno.EINVAL, "Invalid argument")
+
+    monkeypatch.setattr(sys, "stdout", ClosedPipe())
+    with pytest.raises(BrokenPipeError):
+        out("a line")

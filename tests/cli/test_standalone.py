@@ -1,11 +1,13 @@
 """The options of `rafthttp member` without a module."""
 
+import io
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafthttp.cli.output import CommandFailedError
-from rafthttp.cli.standalone import complete_options
+from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.cli.table import parser_of
 
 
@@ -45,3 +47,10 @@ def test_a_state_directory_that_cannot_be_used_is_named_with_the_variables(monke
     text = complete_options(parser_of("member").read([*arguments, "--data-dir", str(tmp_path)]))
     assert "No program can use this URL yet" in text
     assert "RAFTHTTP_SECRET_FILE" in text
+
+
+def test_a_directory_is_announced_in_a_code_page_that_lacks_its_letters(monkeypatch):
+    output = io.TextIOWrapper(io.BytesIO(), "cp1252")
+    monkeypatch.setattr("sys.stdout", output)
+    announce("Data directory: \u044f\nURL", as_json=False)
+    assert output.buffer.getvalue() == b"Data directory: \\u044f\nURL\n"

@@ -5,6 +5,7 @@ Texts may come from other machines, so control characters in them are escaped.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import sys
@@ -17,10 +18,11 @@ from typing import Final
 from rafthttp import RaftHttpError
 from rafthttp.features.text import size_text
 from rafthttp.raft.errors import one_line
+from rafthttp.system import HAS_ESCAPE_SEQUENCES
 
 _WIDTH: Final = 24
 _DRAW_SECONDS: Final = 0.1
-_CLEAR_LINE: Final = "\r\x1b[K"
+_CLEAR_LINE: Final = "\r\x1b[K" if HAS_ESCAPE_SEQUENCES else f"\r{' ' * 79}\r"
 
 
 class ExitCode(IntEnum):
@@ -67,7 +69,8 @@ def out_lines(lines: Iterable[str]) -> None:
     text = "".join(f"{one_line(line)}\n" for line in lines)
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     encodable = text.encode(encoding, "backslashreplace").decode(encoding)
-    print(encodable, end="", flush=True)  # noqa: T201 - the command line's output
+    with writing_to_pipe():
+        print(encodable, end="", flush=True)  # noqa: T201 - the command line's output
 
 
 def out_bytes(content: bytes) -> None:
@@ -75,8 +78,20 @@ def out_bytes(content: bytes) -> None:
     if sys.stdout.isatty():
         out(content.decode(errors="backslashreplace"))
     else:
-        sys.stdout.buffer.write(content)
-        sys.stdout.buffer.flush()
+        with writing_to_pipe():
+            sys.stdout.buffer.write(content)
+            sys.stdout.buffer.flush()
+
+
+@contextmanager
+def writing_to_pipe() -> Generator[None]:
+    """Raise `BrokenPipeError` if the reader of the output has ended. Windows reports EINVAL."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE)) from error
 
 
 def note(text: str) -> None:
@@ -92,7 +107,8 @@ def drop_unread_output() -> None:
     """
     for stream in filter(None, (sys.stdout, sys.stderr)):
         try:
-            stream.flush()
+            with writing_to_pipe():
+                stream.flush()
         except BrokenPipeError:
             with open(os.devnull, "wb") as nowhere:
                 os.dup2(nowhere.fileno(), stream.fileno())

@@ -21,7 +21,7 @@ from rafthttp.cli.member_settings import (
 )
 from rafthttp.cli.node_flags import check_path, read_node_options, read_server_tls
 from rafthttp.cli.options import host_and_port
-from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.output import CommandFailedError, ExitCode, out_lines
 from rafthttp.http.address_lists import names_tls, parse_addresses
 from rafthttp.http.cluster_url import format_cluster_url
 from rafthttp.http.security.secret_files import STATE_REMEDY, shared_secret_file, state_directory
@@ -72,7 +72,10 @@ def announce(text: str, *, as_json: bool) -> None:
             _log.info("%s", line)
     else:
         with suppress(OSError):  # nobody reads the output
-            print(text, flush=True)  # noqa: T201 - for the operator
+            try:
+                print(text, flush=True)  # noqa: T201 - for the operator
+            except UnicodeEncodeError:  # a path has letters that the code page lacks
+                out_lines(text.splitlines())
 
 
 def _describe(options: Namespace, addresses: Sequence[str]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import tempfile
+import secrets
 from argparse import Namespace
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
@@ -101,7 +101,10 @@ def _replacing(path: Path) -> Generator[BinaryIO]:
     # With a link, any user who can write to the directory could choose the replaced file.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         raise CommandFailedError(f"{path} is not a regular file")
-    descriptor, partial = tempfile.mkstemp(".partial", f"{path.name}.", path.parent)
+    # On Windows, `mkstemp` tries billions of names in a directory that this user cannot write to.
+    partial = path.with_name(f"{path.name}.{secrets.token_hex(4)}.partial")
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
+    descriptor = os.open(partial, flags, 0o600)
     try:
         with open(descriptor, "wb") as file:
             yield file
@@ -109,6 +112,6 @@ def _replacing(path: Path) -> Generator[BinaryIO]:
             flush(descriptor)
         os.replace(partial, path)
     finally:
-        Path(partial).unlink(missing_ok=True)
+        partial.unlink(missing_ok=True)
     with suppress(OSError):  # not every system can flush a directory
         flush_directory(path.parent)

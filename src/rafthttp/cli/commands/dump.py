@@ -12,7 +12,7 @@ from rafthttp.admin.dump.writer import JsonWriter
 from rafthttp.cli.commands.backup import add_backup_source, fetch_backup
 from rafthttp.cli.commands.inspect import open_backup
 from rafthttp.cli.options import file_path, word
-from rafthttp.cli.output import CommandFailedError, ExitCode, note
+from rafthttp.cli.output import CommandFailedError, ExitCode, note, writing_to_pipe
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_only_target
 from rafthttp.features.queues.bodies.masking import MASK
@@ -89,8 +89,9 @@ def _choose_fields(state: StoredState, names: list[str] | None) -> list[str]:
 def _write(data: bytes) -> None:
     """Write bytes to stdout, because JSON is UTF-8 in every locale."""
     try:
-        sys.stdout.buffer.write(data)
-        sys.stdout.buffer.flush()
+        with writing_to_pipe():
+            sys.stdout.buffer.write(data)
+            sys.stdout.buffer.flush()
     except BrokenPipeError:
         raise
     except OSError as error:

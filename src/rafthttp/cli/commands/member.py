@@ -22,6 +22,7 @@ from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, par
 from rafthttp.http.passwords import quoted
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.inputs import unquoted
+from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 
 def member_options(parser: Parser) -> None:
@@ -52,13 +53,15 @@ def member_options(parser: Parser) -> None:
 def member(options: Namespace) -> int:
     """Run until the command has ended, and return its exit code."""
     if options.target is not None:
+        _refuse_what_needs_unix(options)
         refuse_node_flags(options)
-        return _supervise_member(options)
+        return _run_member(options)
     as_json = options.log_format == "json"
     log_id = options.id or options.advertise or options.listen or ""
     try:
+        _refuse_what_needs_unix(options)
         announcement = complete_options(options)
-        return _supervise_member(
+        return _run_member(
             options,
             on_serving=partial(announce, announcement, as_json=as_json),
             node_options=asdict(read_node_options(options)),
@@ -71,13 +74,40 @@ def member(options: Namespace) -> int:
         return log_failure_as_json(error, log_id, "rafthttp.workers")
 
 
-def _supervise_member(options: Namespace, **standalone_arguments: Any) -> int:
-    if os.name != "posix":
-        raise CommandFailedError("a member process cannot run on Windows. Use WSL")
+def _refuse_what_needs_unix(options: Namespace) -> None:
+    """Without a supervisor, refuse all that only a supervisor does."""
+    if HAS_MEMBER_PROCESS:
+        return
+    if options.target is not None:
+        alternative = "start your web server by itself, with one process: it then runs the member"
+        raise CommandFailedError(needs_unix("`rafthttp member MODULE:NODE`", alternative))
+    if options.command:
+        alternative = "start the command in another terminal"
+        raise CommandFailedError(needs_unix("`rafthttp member -- COMMAND`", alternative))
+    for flag in ("--chdir", "--watchdog"):
+        if flag in options.typed_flags:
+            raise CommandFailedError(needs_unix(f"`rafthttp member {flag}`", "leave that flag out"))
+
+
+def _run_member(options: Namespace, **standalone_arguments: Any) -> int:
     _check_watchdog(options)
     if options.allow and options.listen is None:
         raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
     _export_settings(options)
+    arguments = {
+        "listen": options.listen,
+        "is_dual_stack": options.dual_stack,
+        # Another process may load the pages, so it gets their name.
+        "pages": "rafthttp.admin.pages:open_pages",
+        "token_file": None if options.token_file is None else os.path.abspath(options.token_file),
+        "allow": tuple(options.allow),
+        **standalone_arguments,
+    }
+    if not HAS_MEMBER_PROCESS:
+        from rafthttp.node.unsupervised import run_unsupervised
+
+        run_unsupervised(**arguments)
+        return ExitCode.DONE
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it  # noqa: TID251
     from rafthttp.node.supervision.supervisor import supervise
 
@@ -86,13 +116,7 @@ def _supervise_member(options: Namespace, **standalone_arguments: Any) -> int:
         options.command,
         directory=None if options.chdir is None else os.fspath(options.chdir),
         watchdog=options.watchdog,
-        listen=options.listen,
-        is_dual_stack=options.dual_stack,
-        # Another process loads the pages, so it gets their name.
-        pages="rafthttp.admin.pages:open_pages",
-        token_file=None if options.token_file is None else os.path.abspath(options.token_file),
-        allow=tuple(options.allow),
-        **standalone_arguments,
+        **arguments,
     )
 
 
@@ -136,8 +160,9 @@ def worker_options(parser: Parser) -> None:
 
 def worker(options: Namespace) -> int:
     """Run the tasks until a signal."""
-    if os.name != "posix":
-        raise CommandFailedError("a task worker cannot run on Windows. Use WSL")
+    if not HAS_MEMBER_PROCESS:
+        alternative = "let your web server's process run the tasks"
+        raise CommandFailedError(needs_unix("`rafthttp worker`", alternative))
     _check_watchdog(options)
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it  # noqa: TID251
     from rafthttp.node.supervision.task_supervisor import supervise_tasks
@@ -161,8 +186,8 @@ def reload_options(parser: Parser) -> None:
 
 def reload(options: Namespace) -> None:
     """Do the same as HUP, but wait for the outcome."""
-    if os.name != "posix":
-        raise CommandFailedError("a member process cannot run on Windows. Use WSL")
+    if not HAS_MEMBER_PROCESS:
+        raise CommandFailedError(needs_unix("`rafthttp reload`", "restart the program"))
     from rafthttp.node.supervision.reloads import request_reload
 
     try:

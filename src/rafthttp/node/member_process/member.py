@@ -34,7 +34,7 @@ from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.http.validation import split_address
 from rafthttp.member.data_dirs import warn_of_kept_directory, write_link
-from rafthttp.member.parts import HAND_OVER_SECONDS
+from rafthttp.member.parts import HAND_OVER_SECONDS, NodeParts
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -74,6 +74,15 @@ _EXIT_SECONDS: Final = 0.5
 _SNAPSHOT_SECONDS_MIN: Final = 0.1
 _READ_SIZE_BYTES: Final = 64
 """Any size would do: a WSGI worker's connection is read only to notice its end."""
+
+
+def find_failure(parts: NodeParts, *, keeps_data: bool) -> str | None:
+    """Return why a node must be started again. A removal from its cluster is no failure."""
+    if parts.raft.failure is not None:
+        return describe_failure(parts.raft.failure)
+    if not keeps_data:  # a restart would lose a state that still answers
+        return None
+    return parts.tasks.failure
 
 
 class HostMember(ABC):
@@ -386,13 +395,8 @@ class HostMember(ABC):
         self._changed.set()
 
     def _describe_failure(self) -> str | None:
-        """Return why the node must be started again. A removal from its cluster is no failure."""
         parts = self._node.process.runner.parts()
-        if parts.raft.failure is not None:
-            return describe_failure(parts.raft.failure)
-        if self._place.data_dir is None:  # a restart would lose a state that still answers
-            return None
-        return parts.tasks.failure
+        return find_failure(parts, keeps_data=self._place.data_dir is not None)
 
     def _extend_snapshot_time(self) -> None:
         """Give a sole voter more time for its last snapshot.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import errno
 import logging
-import os
 import pkgutil
+import socket
 import ssl
 from typing import Final
 
@@ -31,6 +31,15 @@ class _AllPaths:
 
 async def _answer_not_found(_: Request) -> Response:
     return text_response(404, "not found", close=True)
+
+
+def _describe_cause(error: OSError) -> str:
+    """Return why a port cannot be opened. On Windows, `os.strerror` knows no error of sockets."""
+    if error.errno == errno.EADDRINUSE:
+        return "address already in use"
+    if isinstance(error, socket.gaierror) or not error.strerror:
+        return str(error)
+    return error.strerror.partition(" (while attempting")[0]  # `create_server` adds the address
 
 
 class OwnPort:
@@ -70,8 +79,7 @@ class OwnPort:
                 is_dual_stack=self._is_dual_stack,
             )
         except OSError as error:
-            reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-            text = f"cannot listen on {self._address}: {reason.lower()}"
+            text = f"cannot listen on {self._address}: {_describe_cause(error).lower()}"
             if error.errno == errno.EADDRINUSE:
                 text += (
                     ". Check whether this member runs already. It needs a port of its own, which no"

@@ -4,16 +4,37 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from rafthttp.host.protocol.messages import Hello
 from rafthttp.interpreter.collector import collect_rarely
-from rafthttp.member.membership.member import Membership
 from rafthttp.node.member_process.member import TICK_SECONDS
 from rafthttp.node.member_process.supervised import SupervisedMember
+from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
 
 _log: Final = logging.getLogger("rafthttp.workers")
+
+
+async def complete_start(node: ServedNode, is_stopping: Callable[[], bool]) -> None:
+    """Stop a started node, and raise `ConfigError`, if a server that runs already does not fit."""
+    membership = node.process.runner.parts().membership
+    while not (membership.has_first_answers or is_stopping()):  # noqa: ASYNC110
+        await asyncio.sleep(TICK_SECONDS)
+    if (refusal := membership.cluster_refusal) is not None:
+        await node.stop()
+        raise ConfigError(refusal)
+    collect_rarely()
+
+
+async def watch_joining(node: ServedNode, is_stopping: Callable[[], bool]) -> None:
+    """Wait until a node has joined. Raise `ConfigError` if a server answers that does not fit."""
+    membership = node.process.runner.parts().membership
+    while membership.is_joining and not is_stopping():
+        if (refusal := membership.cluster_refusal) is not None:
+            raise ConfigError(refusal)
+        await asyncio.sleep(TICK_SECONDS)
 
 
 class StandaloneMember(SupervisedMember):
@@ -24,26 +45,12 @@ class StandaloneMember(SupervisedMember):
 
     _needs_guard = False
 
-    @property
-    def _membership(self) -> Membership:
-        return self._node.process.runner.parts().membership
-
     async def _start_node(self, *, has_predecessor: bool) -> None:
-        """Start the node, and raise `ConfigError` if a server that runs already does not fit."""
         await super()._start_node(has_predecessor=has_predecessor)
-        while not (self._membership.has_first_answers or self._is_stopping):  # noqa: ASYNC110
-            await asyncio.sleep(TICK_SECONDS)
-        if (refusal := self._membership.cluster_refusal) is not None:
-            await self._node.stop()
-            raise ConfigError(refusal)
-        collect_rarely()
+        await complete_start(self._node, lambda: self._is_stopping)
 
     async def _wait_for_end(self) -> str:
-        while self._membership.is_joining and not self._is_stopping:
-            # A listed server that has answered only after the start may not fit either.
-            if (refusal := self._membership.cluster_refusal) is not None:
-                raise ConfigError(refusal)
-            await asyncio.sleep(TICK_SECONDS)
+        await watch_joining(self._node, lambda: self._is_stopping)
         return await super()._wait_for_end()
 
     def _warn_of_other_code(self, hello: Hello) -> None:

@@ -42,6 +42,8 @@ IS_FREE_THREADED: Final[bool] = "free-threading" in sys.version
 
 def _find_clock_that_counts_sleep() -> int | None:
     if sys.platform == "darwin":
+        # It runs at the rate of `time.monotonic`. CLOCK_MONOTONIC follows the adjustments of NTP,
+        # and its drift would look like a sleep.
         return time.CLOCK_MONOTONIC_RAW
     return getattr(time, "CLOCK_BOOTTIME", None)
 

@@ -10,6 +10,8 @@ from django.conf import UserSettingsHolder, global_settings, settings
 from harness.faults.interruptions import is_interrupted
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.contrib.django import LockError, LockNotOwnedError, MemoryCache
+from rafthttp.features.locks import claims
+from rafthttp.raft.runtime.clock import boot_ns
 
 
 @pytest.fixture
@@ -41,6 +43,16 @@ def test_a_lock_excludes_others_until_its_release_also_after_clear(cache):
     other.release()
     with cache.lock("é" * 200, timeout=60):
         assert not cache.lock("another").locked()
+
+
+def test_the_timeout_of_a_lock_counts_a_sleep_of_the_machine(cache, monkeypatch):
+    lock = cache.lock("import", timeout=600)
+    assert lock.acquire()
+    assert lock.extend(100, replace_ttl=True)  # so its lease outlasts the sleep
+    monkeypatch.setattr(claims, "boot_ns", lambda: boot_ns() + 101 * 10**9)
+    assert not lock.owned()
+    with pytest.raises(LockNotOwnedError):
+        lock.release()
 
 
 def test_a_lock_ends_at_its_timeout_and_its_late_release_spares_the_next_holder(cache):

@@ -1,6 +1,8 @@
 """The replies of `rpc://` expire with their queue. A copy with its own clock has the queues."""
 
 from datetime import timedelta
+from functools import partial
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
@@ -13,6 +15,8 @@ from harness.queues.celery_results import app_with
 from harness.queues.queue_copy import QueueCopy
 from rafthttp.contrib.celery import replies
 from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.features.locks import claims
+from rafthttp.raft.runtime.clock import boot_ns
 
 member = celery_results.member
 
@@ -97,3 +101,15 @@ def test_an_application_may_be_configured_after_a_message_of_plain_kombu(copy, m
     publish_with_kombu()
     app.conf.result_backend = "rpc://"
     assert app.backend.as_uri() == "rpc://"
+
+
+def test_a_queue_is_declared_again_after_a_sleep_in_which_it_has_expired(monkeypatch):
+    cluster = Mock()
+    declarations = replies.ReplyDeclarations(cluster, "celery/")
+    declare_queue = partial(declarations.declare, str(uuid4()), {"x-expires": 3600 * 1000})
+    declare_queue()
+    declare_queue()
+    assert cluster.ask.call_count == 1
+    monkeypatch.setattr(claims, "boot_ns", lambda: boot_ns() + 7200 * 10**9)
+    declare_queue()
+    assert cluster.ask.call_count == 2

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import pkgutil
+import sys
 import time
 
+import pytest
 import uvloop
 
+from rafthttp import system
+from rafthttp.raft.runtime import clock as clock_module
 from rafthttp.raft.runtime.clock import Alarm, LeaseClock, LoopWatch, boot_ns
 
 MS = 1_000_000
@@ -69,6 +74,48 @@ def test_a_late_event_loop_does_not_make_the_lease_clock_late() -> None:
     assert machine.clock.fresh_ns() == machine.clock.read().now_ns == 50 * SECOND + 400 * MS
     machine.loop = machine.awake + MS
     assert machine.clock.fresh_ns() == machine.clock.read().now_ns == machine.loop
+
+
+def test_a_late_loop_that_counts_sleep_does_not_make_the_lease_clock_late() -> None:
+    """uvloop does so on macOS. The pause is longer than the sleep, so it hides the difference."""
+    machine = Machine()
+    machine.loop = 57 * SECOND
+    machine.awake += 400 * MS
+    assert machine.clock.fresh_ns() == 57 * SECOND + 400 * MS
+    machine.awake += 10 * SECOND
+    assert machine.clock.read() == (67 * SECOND + 400 * MS, False)
+
+
+def test_a_frozen_loop_is_not_taken_for_one_that_counts_sleep() -> None:
+    machine = Machine()
+    machine.loop = 1_900_000_000 * SECOND
+    machine.clock.read()
+    machine.loop = machine.awake
+    assert machine.clock.fresh_ns() == 50 * SECOND
+
+
+@pytest.mark.parametrize(
+    ("platform", "name"), [("darwin", "CLOCK_MONOTONIC_RAW"), ("linux", "CLOCK_BOOTTIME")]
+)
+def test_leases_go_by_the_clock_that_counts_sleep_on_each_system(monkeypatch, platform, name):
+    """Each system's clock_gettime(3) names it. Linux's CLOCK_MONOTONIC_RAW misses a sleep."""
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", platform)
+        patch.setattr(time, name, 1234, raising=False)
+        chosen = system._find_clock_that_counts_sleep()
+        patch.setattr(clock_module, "CLOCK_THAT_COUNTS_SLEEP", chosen)
+        patch.setattr(time, "clock_gettime_ns", lambda clock: 3600 * SECOND * (clock == 1234))
+        assert boot_ns() == 3600 * SECOND
+
+
+@pytest.mark.parametrize("library", ["freezegun.freeze_time", "time_machine.travel"])
+@pytest.mark.slow
+def test_a_changed_time_of_day_is_no_suspension(library):
+    clock = LeaseClock(loop_ns=lambda: 0)
+    before_ns = boot_ns()
+    with pkgutil.resolve_name(library)("2099-01-01"):
+        assert before_ns <= boot_ns() < before_ns + 3600 * SECOND
+        assert clock.read().now_ns < before_ns + 3600 * SECOND
 
 
 def test_the_clocks_of_this_machine_go_forward_together() -> None:

@@ -7,7 +7,6 @@ with `result_expires` before each task and each poll. Workers publish to it with
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -17,6 +16,7 @@ from celery.backends.rpc import RPCBackend
 
 from rafthttp.contrib.celery.routes import UUID_PATTERN
 from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -36,14 +36,14 @@ class ReplyDeclarations:
         self._cluster = cluster
         self._prefix = prefix
         self._paused_until: dict[tuple[str, float], float] = {}
-        """A queue with an expiry needs no declaration until this time of `time.monotonic`."""
+        """A queue with an expiry needs no declaration until this time of `read_clock`."""
 
     def declare(self, queue: str, arguments: Mapping[str, Any]) -> None:
         """Note the use of a queue with `auto_delete`, if it is one for replies."""
         if not is_reply_queue(queue):
             return
         expires = _limit_expiry(float(arguments.get("x-expires") or 0) / 1000)
-        now = time.monotonic()
+        now = read_clock()
         if now < self._paused_until.get((queue, expires), now):
             return
         pause = min(expires * _PAUSE_SHARE, _PAUSE_SECONDS_MAX) or _PAUSE_SECONDS_MAX

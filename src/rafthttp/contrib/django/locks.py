@@ -23,7 +23,7 @@ from rafthttp.client.features.locks import LocksOfClient, release_hold
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import AdapterCluster, never_definite
 from rafthttp.features import tracing
-from rafthttp.features.locks.claims import TTL_SECONDS_MIN
+from rafthttp.features.locks.claims import TTL_SECONDS_MIN, read_clock
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.requests import Look
@@ -67,7 +67,7 @@ class _Acquisition:
 
     @property
     def is_owned(self) -> bool:
-        return not self.hold.is_lost() and time.monotonic() < self.ends
+        return not self.hold.is_lost() and read_clock() < self.ends
 
     async def take(self, timeout: float | None) -> bool:
         hold = self.hold
@@ -80,12 +80,12 @@ class _Acquisition:
                 return False
             raise
         if timeout:
-            self._end_at(time.monotonic() + timeout)
+            self._end_at(read_clock() + timeout)
         return True
 
     async def extend(self, seconds: float, replaces: bool) -> bool:
         if is_owned := self.is_owned:
-            self._end_at((time.monotonic() if replaces else self.ends) + seconds)
+            self._end_at((read_clock() if replaces else self.ends) + seconds)
         return is_owned
 
     async def end(self) -> None:
@@ -104,7 +104,7 @@ class _Acquisition:
         if self.timer is not None:
             self.timer.cancel()
         self.ends = ends
-        self.timer = asyncio.get_running_loop().call_later(ends - time.monotonic(), self._end)
+        self.timer = asyncio.get_running_loop().call_later(ends - read_clock(), self._end)
 
     def _end(self) -> None:
         _end_hold(self.keeper, self.hold)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from rafthttp.interpreter.frozen_time import real_monotonic_ns
+from rafthttp.system import CLOCK_THAT_COUNTS_SLEEP
 
 # The process may be interrupted between reading two clocks. Such a gap is shorter than this, and
 # every suspension is longer.
@@ -47,8 +48,8 @@ def time_of_day_ns() -> int:
 
 def boot_ns() -> int:
     """Return a clock that goes on during a suspension; the monotonic clock if there is none."""
-    if hasattr(time, "CLOCK_BOOTTIME"):
-        return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+    if CLOCK_THAT_COUNTS_SLEEP is not None:
+        return time.clock_gettime_ns(CLOCK_THAT_COUNTS_SLEEP)
     return real_monotonic_ns()
 
 
@@ -56,7 +57,7 @@ class LeaseClock:
     """Reads the clocks at the moment of the call.
 
     Args:
-        loop_ns: the clock of the event loop.
+        loop_ns: the clock of the event loop, which follows one of the other two.
         awake_ns: a clock that stands still during a suspension.
         elapsed_ns: a clock that does not.
     """
@@ -71,13 +72,16 @@ class LeaseClock:
         self._awake_ns = awake_ns
         self._elapsed_ns = elapsed_ns
         self._suspended_ns = self._least_suspended_ns()
+        self._loop_counts_sleep = False
+        """uvloop does so on macOS. Its clock is then ahead of `awake_ns` by all earlier sleeps."""
 
     def fresh_ns(self) -> int:
         """Return the event loop's clock, or the time of this call if that is later."""
-        return max(self._loop_ns(), self._awake_ns())
+        return self._refresh_ns(self._loop_ns(), self._awake_ns())
 
     def read(self) -> LeaseTime:
         """Return the time for a read by lease; never earlier than the true one."""
+        loop = self._loop_ns()
         awake = self._awake_ns()
         # Read this clock after `awake`: the time in between then counts as a suspension, which is
         # safe, and is not missed.
@@ -85,8 +89,14 @@ class LeaseClock:
         if suspended > _SUSPENDED_NS:
             self._suspended_ns = self._least_suspended_ns()
         return LeaseTime(
-            max(self._loop_ns(), awake) + suspended, was_suspended=suspended > _SUSPENDED_NS
+            self._refresh_ns(loop, awake) + suspended, was_suspended=suspended > _SUSPENDED_NS
         )
+
+    def _refresh_ns(self, loop: int, awake: int) -> int:
+        """Return what the event loop's clock would show if an iteration began now."""
+        if not self._loop_counts_sleep and loop > awake + _SUSPENDED_NS:
+            self._loop_counts_sleep = loop <= self._elapsed_ns()  # otherwise freezegun has set it
+        return max(loop, self._elapsed_ns() if self._loop_counts_sleep else awake)
 
     def _least_suspended_ns(self) -> int:
         elapsed = self._elapsed_ns()

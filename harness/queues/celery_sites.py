@@ -24,6 +24,11 @@ POOLS = [
     "prefork",
     *(pytest.param(one, marks=pytest.mark.soak) for one in ("threads", "gevent", "solo")),
 ]
+START_METHODS = {
+    name: {"start_method": name, "worker_proc_alive_timeout": 60}
+    for name in ("fork", "spawn", "forkserver")
+}
+"""The settings with which a worker starts its processes in each way. On macOS, it spawns them."""
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 
 

@@ -9,6 +9,7 @@ import signal
 import time
 from pathlib import Path
 
+import billiard
 from celery import Celery
 from celery.exceptions import Reject
 from celery.signals import task_revoked
@@ -19,6 +20,8 @@ import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 
 app = Celery(broker="rafthttp://", backend="rafthttp://", fixups=[])
 app.conf.update({"task_acks_late": True} | json.loads(os.environ.get("CELERY_SETTINGS", "{}")))
+if "start_method" in app.conf:  # Celery's own setting knows no fork server, and misses beat
+    billiard.set_start_method(app.conf.start_method, force=True)
 
 
 async def _headers() -> dict[str, str]:

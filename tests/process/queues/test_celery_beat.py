@@ -12,7 +12,7 @@ from harness.hosts.host import APPLICATIONS
 from harness.pages import block
 from harness.processes.program import Program
 from harness.queues import celery_sites
-from harness.queues.celery_sites import ALONE
+from harness.queues.celery_sites import ALONE, START_METHODS
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
@@ -128,14 +128,21 @@ def run_python(*arguments):
     return Program.check_output(command, text=True, timeout=4 * TIMEOUT_SECONDS)
 
 
-@pytest.mark.gate
-def test_the_beat_of_a_killed_worker_hands_over_and_status_names_its_successor(open_site):
+@pytest.mark.parametrize(
+    "start_method", [pytest.param("fork", marks=pytest.mark.gate), "spawn", "forkserver"]
+)
+def test_the_beat_of_a_killed_worker_hands_over_and_status_names_its_successor(
+    open_site, start_method
+):
     site = open_site()
-    worker = start_beat(site, "worker", SENDS, ("worker", "-B", "-P", "solo", *ALONE))
+    command = ("worker", "-B", "-P", "solo", *ALONE)
+    worker = start_beat(site, "worker", "ready.", command, **START_METHODS[start_method])
     try:
+        wait_until(site.runs, "its beat sends")
         worker.kill()
         successor = start_beat(site, "successor", SENDS)
-        wait_for_log(site, "worker", f"its worker (process {worker.pid}) is gone")
+        if start_method == "fork":  # Celery gives any other beat no log file
+            wait_for_log(site, "worker", f"its worker (process {worker.pid}) is gone")
     finally:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(worker.pid, signal.SIGKILL)

@@ -7,7 +7,7 @@ import pytest
 from celery.exceptions import TimeLimitExceeded
 
 from harness.queues import celery_sites
-from harness.queues.celery_sites import POOLS, value
+from harness.queues.celery_sites import POOLS, START_METHODS, value
 from harness.waiting import wait_until
 from rafthttp.features.queues import calls
 
@@ -71,10 +71,20 @@ def test_a_time_limit_ends_a_task_in_an_outage_and_its_failure_is_stored_later(o
     assert site.runs().count("limited") == 1
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
-def test_term_ends_a_worker_in_an_outage_and_its_unfinished_chain_goes_on_later(open_site, pool):
+@pytest.mark.parametrize(
+    ("pool", "start_method"),
+    [
+        *(("prefork", name) for name in START_METHODS),
+        *((pool, "fork") for pool in ("threads", "gevent", "solo")),
+    ],
+)
+def test_term_ends_a_worker_in_an_outage_and_its_unfinished_chain_goes_on_later(
+    open_site, pool, start_method
+):
     site = open_site()
-    worker = start_worker(site, pool, broker_transport_options={"timeout": 2, "consumer_ttl": 10})
+    options = {"timeout": 2, "consumer_ttl": 10}
+    settings = START_METHODS[start_method]
+    worker = start_worker(site, pool, broker_transport_options=options, **settings)
     (gate := site.directory / "hold-first").touch()
     result = (site.step("work", "first") | site.step("work", "second")).delay()
     wait_until(site.runs)

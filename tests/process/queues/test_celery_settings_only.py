@@ -97,3 +97,29 @@ def test_a_worker_that_cannot_read_the_key_for_its_broker_stops(site, monkeypatc
     worker = site.worker("solo", "--logfile", "log", result_backend="cache+memory://")
     assert worker.wait(TIMEOUT_SECONDS) == 1
     assert "missing.key" in (site.directory / "log").read_text()
+
+
+WITH_NODE = """
+import json, os, celery, rafthttp
+
+node = rafthttp.Node()
+app = celery.Celery(fixups=[], include=["node_tasks"])
+app.conf.update(json.loads(os.environ["CELERY_SETTINGS"]))
+app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+"""
+NODE_TASKS = """
+import celery
+from rafthttp.contrib.members import find_members
+
+@celery.shared_task(name="name_node")
+def name_node():
+    return find_members((), None).process.origin.module
+"""
+
+
+def test_a_spawned_process_finds_the_node_of_a_module_that_has_no_tasks(site):
+    (site.directory / "with_node.py").write_text(WITH_NODE)
+    (site.directory / "node_tasks.py").write_text(NODE_TASKS)
+    site.module = "with_node"
+    site.worker("prefork", worker_pool_start_method="spawn", worker_proc_alive_timeout=60)
+    assert celery_sites.value(site.send("name_node")) == "with_node"

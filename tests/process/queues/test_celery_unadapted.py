@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("re
 open_site = celery_sites.open_site
 
 SPAWN = {"worker_pool_start_method": "spawn", "worker_proc_alive_timeout": 60}
+FORK_SERVER = celery_sites.START_METHODS["forkserver"]
 
 
 def run_worker(site, pool, broken, **settings):
@@ -29,7 +30,7 @@ def test_a_worker_that_cannot_be_adapted_takes_no_task(open_site):
     assert site.runs() == []
 
 
-@pytest.mark.parametrize("settings", [{}, SPAWN], ids=["fork", "spawn"])
+@pytest.mark.parametrize("settings", [{}, SPAWN, FORK_SERVER], ids=["fork", "spawn", "server"])
 def test_a_process_of_the_pool_that_cannot_be_adapted_stops_its_worker(open_site, settings):
     assert "Celery has changed" in run_worker(open_site(), "prefork", "pool", **settings)
 

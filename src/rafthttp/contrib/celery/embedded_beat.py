@@ -12,34 +12,23 @@ from typing import Any, Final
 
 from celery.signals import beat_embedded_init
 
-from rafthttp.interpreter.fork_hooks import after_fork
+from rafthttp.contrib.shared_worker import SharedWorker
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 
-class _Parent:
-    """The first parent of this process. An orphan gets another one."""
-
-    def __init__(self) -> None:
-        self.renew()
-
-    def renew(self) -> None:
-        """Note the parent at once, because it may be killed while beat reads its schedule."""
-        self.pid = os.getppid()
-        self.is_worker = False
-
-
-_parent: Final = _Parent()
-after_fork(_parent.renew)
+_workers_by_pid: Final[dict[int, SharedWorker | None]] = {}
+"""The key is the id of an embedded beat, so that any other process finds no entry for itself."""
 
 
 @beat_embedded_init.connect
 def _note_worker(**_: Any) -> None:
-    _parent.is_worker = True
+    _workers_by_pid[os.getpid()] = SharedWorker.latest
 
 
 def exit_if_orphaned() -> None:
     """Raise `SystemExit` if the worker of this beat is gone. Celery then closes the scheduler."""
-    if _parent.is_worker and os.getppid() != _parent.pid:
-        _log.warning("this beat stops, because its worker (process %d) is gone", _parent.pid)
+    worker = _workers_by_pid.get(os.getpid())
+    if worker is not None and worker.is_gone():
+        _log.warning("this beat stops, because its worker (process %d) is gone", worker.process.pid)
         raise SystemExit

@@ -7,13 +7,10 @@ from __future__ import annotations
 
 import logging
 import os
-import secrets
 import signal
-import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
-from pathlib import Path
 from typing import Any, Final
 
 import celery
@@ -21,13 +18,12 @@ from celery.exceptions import SoftTimeLimitExceeded
 from celery.signals import worker_shutdown
 from celery.worker import state
 
+from rafthttp.contrib.shared_worker import Flag, SharedWorker
+
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _SETTING: Final = "rafthttp_worker"
-"""This setting has the worker's process id, and the name of a file that marks its failure.
-
-A spawned process of the pool gets the settings, but shares no memory with the worker.
-"""
+"""This setting has the `SharedWorker`, because a spawned process of the pool gets the settings."""
 
 
 def start_handler(handler: Callable[..., None]) -> Callable[..., None]:
@@ -36,7 +32,7 @@ def start_handler(handler: Callable[..., None]) -> Callable[..., None]:
     @wraps(handler)
     def handle(sender: Any, **arguments: Any) -> None:
         try:
-            sender.app.conf[_SETTING] = (os.getpid(), f"rafthttp-failed-{secrets.token_hex(16)}")
+            sender.app.conf[_SETTING] = SharedWorker.create()
             handler(sender, **arguments)
         except Exception as error:
             with suppress(Exception):  # the reason is printed in any case
@@ -65,7 +61,7 @@ def run_handler(handler: Callable[..., None]) -> Callable[..., None]:
             if worker is None:  # an eager task sends signals, too
                 raise
             _log.critical("%s", _describe_failure(error), exc_info=True)
-            _stop_worker(*worker)
+            _stop_worker(worker)
 
     return handle
 
@@ -77,17 +73,13 @@ def _describe_failure(error: Exception) -> str:
     )
 
 
-def _stop_worker(worker_pid: int, marker_name: str) -> None:
+def _stop_worker(worker: SharedWorker) -> None:
     """Begin a warm shutdown, from the worker's main process or from a process of its pool."""
-    stop_signal = signal.SIGTERM
-    try:
-        Path(tempfile.gettempdir(), marker_name).touch()
-    except OSError:
-        stop_signal = signal.SIGINT  # it gives the code 1, but a second one ends the running tasks
-    if os.getppid() == worker_pid:
-        os.kill(worker_pid, stop_signal)
-    else:
+    worker.set(Flag.HAS_FAILED_HANDLER)
+    if os.getpid() == worker.process.pid or worker.is_gone():
         state.should_stop = 1  # type: ignore[assignment]
+    else:
+        os.kill(worker.process.pid, signal.SIGTERM)
 
 
 @worker_shutdown.connect
@@ -96,7 +88,5 @@ def _set_exit_code(sender: Any, **_: Any) -> None:
     if (worker := sender.app.conf.get(_SETTING)) is None:
         return
     sender.app.conf[_SETTING] = None
-    _pid, marker_name = worker
-    with suppress(OSError):  # no handler has failed
-        Path(tempfile.gettempdir(), marker_name).unlink()
+    if worker.is_set(Flag.HAS_FAILED_HANDLER):
         sender.exitcode = 1

@@ -7,7 +7,7 @@ Such a task neither fails nor is acknowledged, and the cluster hands it out agai
 from __future__ import annotations
 
 import logging
-import mmap
+import sys
 import time
 from contextlib import ExitStack
 from contextvars import ContextVar
@@ -17,6 +17,8 @@ from celery import current_app, signals
 
 from rafthttp.contrib.celery.handlers import run_handler, start_handler
 from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
+from rafthttp.contrib.shared_worker import Flag, SharedWorker
+from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
 from rafthttp.state.sessions.patience import patiently
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
@@ -34,38 +36,17 @@ class TaskAbandoned(BaseException):
     """The worker stops during an outage. Celery would take an `Exception` for a failed task."""
 
 
-class _SharedFlag:
-    """A flag that a worker shares with the processes that it forks."""
-
-    def __init__(self) -> None:
-        self.renew()
-
-    def renew(self) -> None:
-        """Clear the flag, and share it no longer with the parent of this process."""
-        self._memory = mmap.mmap(-1, 1)
-
-    def set(self) -> None:
-        """Set the flag in all processes."""
-        self._memory[0] = 1
-
-    def is_set(self) -> bool:
-        """Return whether any process has set it."""
-        return self._memory[0] == 1
-
-
-_stopping: Final = _SharedFlag()
-_abandoned: Final = _SharedFlag()
-
-
 def has_abandoned_tasks() -> bool:
     """Return whether a task has raised `TaskAbandoned`, which pools report in different ways."""
-    return _abandoned.is_set()
+    worker = SharedWorker.latest
+    return worker is not None and worker.is_set(Flag.HAS_ABANDONED_TASKS)
 
 
 @run_handler
 def note_stop(**_: Any) -> None:
     """Tell the tasks in all processes that the worker is stopping."""
-    _stopping.set()
+    if (worker := SharedWorker.latest) is not None:
+        worker.set(Flag.STOPPING)
 
 
 def connect_signals() -> None:
@@ -82,20 +63,26 @@ def connect_signals() -> None:
 
 @start_handler
 def _prepare_worker(sender: Any, **_: Any) -> None:
-    """Give a starting worker flags of its own, before it forks, and prepare its tasks."""
-    _stopping.renew()
-    _abandoned.renew()
+    """Prepare the tasks of a starting worker, and the processes of its pool."""
     _prepare_tasks(sender.app)
-    _include_package(sender.app.conf)
+    _include_modules(sender.app.conf)
 
 
-def _include_package(settings: Any) -> None:
-    """Let a spawned process of the pool import this package, although it loads no transport."""
+def _include_modules(settings: Any) -> None:
+    """Let a spawned process of the pool import the application's nodes, and this package.
+
+    By itself, it imports only the modules that have tasks, and it loads no transport.
+    """
+    origins = [node.process.origin for node in all_nodes()]
+    node_modules = [
+        origin.module
+        for origin in origins
+        if origin.function is None and origin.module in sys.modules.keys() - MAIN_NAMES
+    ]
     # A name with the application's namespace, such as CELERY_INCLUDE, hides the plain name.
     prefix = settings.prefix or ""
     name = prefix + ("INCLUDE" if prefix.isupper() else "include")
-    if __package__ not in settings.include:
-        settings[name] = (*settings.include, __package__)
+    settings[name] = tuple(dict.fromkeys([*settings.include, *node_modules, __package__]))
 
 
 @run_handler
@@ -147,7 +134,8 @@ class _StopLimit:
 
     def check(self) -> bool:
         """Return False after a failed call, so that it is repeated, or raise `TaskAbandoned`."""
-        if not _stopping.is_set():
+        worker = SharedWorker.latest
+        if worker is None or not worker.is_set(Flag.STOPPING):
             return False
         now = time.monotonic()
         if self._deadline is None:
@@ -156,7 +144,7 @@ class _StopLimit:
             )
         if now < self._deadline:
             return False
-        _abandoned.set()
+        worker.set(Flag.HAS_ABANDONED_TASKS)
         fate = "will run again" if self._acks_late else "may stay unfinished; set task_acks_late"
         _log.error(
             "the worker stops in an outage or a pause, so the task %r %s", self._task_id, fate

@@ -110,6 +110,7 @@ def test_without_a_member_the_error_is_definite_and_names_the_remedy(tmp_path, m
 
 def test_a_script_waits_for_a_member_that_is_starting(tmp_path):
     node = Node(Counter, data_dir=tmp_path)
+    node._host.place().prepare()  # on macOS, `tmp_path` is too long to be that place
     with (
         closing(Starting.lock(node._host.place().starting)),
         Client(node, timeout=0.3) as client,

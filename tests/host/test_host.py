@@ -3,8 +3,10 @@
 import os
 import runpy
 import socket
+import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -62,15 +64,24 @@ async def test_on_windows_the_role_of_a_worker_is_refused(tmp_path, monkeypatch)
         await node_of(tmp_path, "Node(Count)").start()
 
 
-def test_a_data_directory_of_another_user_is_refused_unless_it_is_writable(tmp_path, monkeypatch):
-    node = node_of(tmp_path, f"Node(Count, data_dir={str(tmp_path)!r})")
+@pytest.fixture
+def data_dir():
+    """A directory that can have the member's socket. On macOS, `tmp_path` is too long."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        yield Path(name)
+
+
+def test_a_data_directory_of_another_user_is_refused_unless_it_is_writable(
+    tmp_path, data_dir, monkeypatch
+):
+    node = node_of(tmp_path, f"Node(Count, data_dir={str(data_dir)!r})")
     other = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other)
     node._host.place().prepare()
     monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(ConfigError, match=f"this process to user {other}.*chown"):
         node._host.attach(has_copy=False, is_first=True)
-    assert not (tmp_path / "starting").exists()
+    assert not (data_dir / "starting").exists()
 
 
 @pytest.mark.parametrize(("text", "is_on"), [("1", True), (" True ", True), ("off", False)])

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import stat
+import sys
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -50,7 +51,7 @@ async def test_only_the_user_of_the_member_can_use_its_socket(place, monkeypatch
             # If the mode is changed, the member still asks the kernel who has connected.
             other = os.geteuid() + 1
             monkeypatch.setattr(local_server.os, "geteuid", lambda: other)
-            assert await greeting(place) == (b"" if os.uname().sysname == "Linux" else b"hello")
+            assert await greeting(place) == (b"" if sys.platform == "linux" else b"hello")
     finally:
         os.umask(umask)
 

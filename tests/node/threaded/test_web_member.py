@@ -1,6 +1,6 @@
 """Without member processes, as on Windows, a WSGI server runs its member on a thread.
 
-Only the answers of `rafthttp.system` are changed here. The wide part `systems` runs Windows' Python.
+Only the answers of `rafthttp.system` change here. The wide part `systems` runs Windows' Python.
 """
 
 import sys

@@ -6,6 +6,7 @@ import shutil
 import socket
 import stat
 import tempfile
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,9 @@ from rafthttp import ConfigError
 from rafthttp.host.place import place as place_module
 from rafthttp.host.place.listening import listen_at
 from rafthttp.host.place.place import MemberPlace
+from rafthttp.host.place.starting import Starting
 from rafthttp.member import data_dirs
+from rafthttp.node.member_process.local_server import LocalServer
 
 
 @pytest.fixture
@@ -76,13 +79,30 @@ def test_a_process_with_another_temporary_directory_finds_the_socket(place, monk
             assert sock.getpeername() == listening.getsockname()
 
 
-def test_the_member_notices_that_its_moved_socket_was_removed(place, monkeypatch):
+async def test_a_moved_socket_that_was_removed_is_made_again(place, monkeypatch):
     refuse_sockets(monkeypatch, place.directory)
-    with listen_at(place) as listening:
-        assert not place.has_lost_temporary_socket()
-        shutil.rmtree(Path(listening.getsockname()).parent)
-        assert place.has_lost_temporary_socket()
-    check_moved_socket(place)
+    async with AsyncExitStack() as stack:
+        server = LocalServer(place, {}, "n1")
+        stack.push_async_callback(server.close)
+        assert server.find_removed_socket() is None
+        path = place.find_socket()
+        shutil.rmtree(path.parent)
+        with monkeypatch.context() as for_a_moment:
+            refuse_sockets(for_a_moment, "/")
+            with pytest.raises(ConfigError):
+                await server.listen_again()
+        assert server.find_removed_socket() == path
+        await server.listen_again()
+        place.connect(1).close()
+
+
+def test_a_file_system_without_locks_is_named(place, monkeypatch):
+    def flock(*_):
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    monkeypatch.setattr("fcntl.flock", flock)
+    with pytest.raises(OSError, match=f"No locks available: '{place.starting}'"):
+        Starting.lock(place.starting)
 
 
 @pytest.mark.parametrize("content", ["", "\0", "{directory}/other.sock"])

@@ -120,6 +120,9 @@ class Starting:
             with suppress(BlockingIOError, FileNotFoundError):
                 lock_file(starting.fileno())
                 has_lock = os.path.samestat(os.fstat(starting.fileno()), path.stat())
+        except OSError as error:
+            error.filename = os.fspath(path)  # a file system without locks names no file
+            raise
         finally:
             if not has_lock:
                 starting.close()

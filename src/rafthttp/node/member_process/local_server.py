@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
+from pathlib import Path
 from typing import TypeAlias
 
 from rafthttp.host.place.listening import listen_at
@@ -42,6 +43,11 @@ class LocalServer:
         self._tasks = BackgroundTasks(owner)
         self._open_socket()
 
+    def find_removed_socket(self) -> Path | None:
+        """Return the socket's path if it lay in a temporary directory, and is gone."""
+        is_temporary = self._path.parent != self._place.data_dir
+        return self._path if is_temporary and not self._path.exists() else None
+
     async def listen_again(self) -> None:
         """Make the socket again, after another program has removed it."""
         await self._tasks.stop("accepts local connections")
@@ -50,6 +56,7 @@ class LocalServer:
 
     def _open_socket(self) -> None:
         self._listening = self._files.enter_context(listen_at(self._place))
+        self._path = self._place.find_socket()
         self._tasks.keep("accepts local connections", self._accept_connections)
 
     async def close(self) -> None:

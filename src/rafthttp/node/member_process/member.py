@@ -354,10 +354,8 @@ class HostMember(ABC):
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             self._note_servers()
-            if self._place.has_lost_temporary_socket():
-                _log.warning(
-                    "%s: %s was removed, and is made again", self._name, self._place.socket
-                )
+            if (path := server.find_removed_socket()) is not None:
+                _log.warning("%s: %s was removed, and is made again", self._name, path)
                 if self._place.directory != self._place.data_dir:
                     self._occupation.close()
                     self._occupation = await self._occupy()

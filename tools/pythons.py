@@ -1,7 +1,7 @@
 """Find a CPython of a version that the package supports.
 
 `python -m tools.pythons 3.15` prints the path of that version. If it is not installed, micromamba
-installs it from conda-forge into `build`.
+installs it from conda-forge into `build`. `3.14t` stands for the free-threaded build.
 
 `python -m tools.pythons optimized` prints the path of an optimized build of this version.
 """
@@ -24,6 +24,7 @@ SUPPORTED: Final[list[str]] = re.findall(
     r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text("utf-8")
 )
 THIS_VERSION: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
+FREE_THREADED: Final = "3.14t"
 # Without `ensurepip`, which Debian packages separately, Python cannot create an environment.
 _PROBE: Final = "import ensurepip, sys; print(sys.implementation.cache_tag + sys.abiflags)"
 
@@ -71,7 +72,8 @@ def install_from_conda_forge(prefix: Path, *packages: str) -> bool:
 
 def _install(version: str) -> str:
     prefix = _prefix(version)
-    is_installed = install_from_conda_forge(prefix, f"python={version}")
+    package = "python-freethreading" if version.endswith("t") else "python"
+    is_installed = install_from_conda_forge(prefix, f"{package}={version.removesuffix('t')}")
     path = _installed_path(version)
     if not is_installed or not _runs(path, version):
         sys.exit(f"micromamba did not install a working CPython {version} into {prefix}")
@@ -113,6 +115,6 @@ def _runs(path: Path, version: str) -> bool:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("version", choices=[*SUPPORTED, "optimized"])
+    parser.add_argument("version", choices=[*SUPPORTED, FREE_THREADED, "optimized"])
     version = parser.parse_args().version
     print(find_optimized() if version == "optimized" else find_or_install(version))

@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import Any, Final
 
+from rafthttp.node.loop_thread import LoopThread
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.thread_loop import new_thread_loop
 
 _HEAD_BYTES_MAX: Final = 1 << 16
 CHUNK_BYTES: Final = 1 << 18
@@ -83,6 +85,39 @@ class MemberRelay:
             for end in (writer, target):
                 if end is not None:
                     end.transport.abort()
+
+
+class RelayOnThread(MemberRelay):
+    """A relay with a selector loop of its own, for Windows.
+
+    A kill resets connections. Windows' default loop would report each as an error of the test, and
+    would stop listening if it was just accepting one.
+    """
+
+    def __init__(self, target: int, is_cut: Callable[[str], bool]) -> None:
+        super().__init__(target, is_cut)
+        self._port = 0
+        self._thread = LoopThread(self._open_on_thread, new_thread_loop)
+
+    async def listen(self, port: int) -> None:
+        """Begin to accept connections."""
+        self._port = port
+        self._thread.start()
+
+    def cut(self) -> None:
+        """End the connections of members that are cut off now."""
+        self._thread.run(self._cut_on_thread())
+
+    async def close(self) -> None:
+        """Stop listening, and end all connections."""
+        self._thread.stop()
+
+    async def _open_on_thread(self, stack: AsyncExitStack) -> None:
+        stack.push_async_callback(super().close)
+        await super().listen(self._port)
+
+    async def _cut_on_thread(self) -> None:
+        super().cut()
 
 
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -29,13 +29,20 @@ from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.support.temporary import temporary_directory
 from rafthttp.support.tracebacks import ShortTraceback
+from rafthttp.system import (
+    HAS_MEMBER_PROCESS,
+    HAS_UNIX_SIGNALS,
+    HAS_UNIX_SOCKET_RULES,
+    needs_unix,
+)
 from rafthttp.testing.comparison import NotNowError, are_equal, states_of
 from rafthttp.testing.hosts import roles
 from rafthttp.testing.hosts.failures import NeverReadyError
-from rafthttp.testing.hosts.group import ProcessGroup
 from rafthttp.testing.hosts.member import Member
 from rafthttp.testing.hosts.reporting import FINDING
-from rafthttp.testing.member_relay import MemberRelay
+from rafthttp.testing.hosts.unix_group import UnixGroup
+from rafthttp.testing.hosts.windows_group import WindowsGroup
+from rafthttp.testing.member_relay import MemberRelay, RelayOnThread
 
 _FINDINGS_MAX: Final = 10
 _POLL_SECONDS: Final = 0.05
@@ -58,6 +65,9 @@ class TestCluster:
     Each member is a real web server with a port and a data directory of its own: uvicorn for an
     ASGI application, gunicorn for a WSGI application. If the block ends without an exception, the
     states of all members that run are compared (`compare`).
+
+    On Windows, each member is a single process, and `wsgiref` serves a WSGI application. Several
+    workers, `pause`, `kill_worker` and `kill_member_process` are refused there.
 
     Args:
         app: the application or a function that makes it, as `MODULE:ATTRIBUTE`.
@@ -90,6 +100,8 @@ class TestCluster:
             raise ConfigError(
                 f"workers is {workers!r}; it must be a whole number from 1, such as 3"
             )
+        if workers > 1 and not HAS_MEMBER_PROCESS:
+            raise ConfigError(needs_unix("a member with several workers", "run one worker"))
         self.members: dict[str, Member] = {}
         self.client_environment: dict[str, str] = {}
         self._app, self._size, self._workers = _target(app), size, workers
@@ -110,6 +122,7 @@ class TestCluster:
         return self
 
     async def _start_all(self) -> None:
+        _check_loop()
         for port in self._ports:
             _check_free(port)
         async with AsyncExitStack() as stack:
@@ -122,7 +135,8 @@ class TestCluster:
                 self._ports or ports[: self._size], relayed, settings, strict=True
             ):
                 name = environment["RAFTHTTP_ID"]
-                relay = MemberRelay(own, partial(self._is_cut, name))
+                relay_type = MemberRelay if HAS_UNIX_SOCKET_RULES else RelayOnThread
+                relay = relay_type(own, partial(self._is_cut, name))
                 await relay.listen(port)
                 self._relays.append(relay)
                 self.members[name] = Member(
@@ -178,7 +192,8 @@ class TestCluster:
         directory = Path(f"{member.environment['RAFTHTTP_DATA_DIR']}.processes")
         port = member.url.rpartition(":")[2]
         member.start_output = []
-        member.group = group = await ProcessGroup.start(
+        start_group = UnixGroup.start if HAS_UNIX_SIGNALS else WindowsGroup.start
+        member.group = group = await start_group(
             ["-m", "rafthttp.testing.hosts.application", member.app, port, str(self._workers)],
             {
                 **os.environ,
@@ -207,6 +222,8 @@ class TestCluster:
         Raises:
             RuntimeError: it has no such worker now.
         """
+        if not HAS_MEMBER_PROCESS:
+            raise RuntimeError(needs_unix("a member with several workers", "kill the whole member"))
         member = self.members[member_id]
         group, pids = member.running_group(), member.worker_pids
         if not -len(pids) <= position < len(pids):
@@ -222,6 +239,8 @@ class TestCluster:
         Raises:
             RuntimeError: it has no member process now.
         """
+        if not HAS_MEMBER_PROCESS:
+            raise RuntimeError(needs_unix("a member process", "kill the whole member"))
         member = self.members[member_id]
         group, pid = member.running_group(), member.member_pid
         if pid is None:
@@ -405,10 +424,18 @@ def _target(app: str | Callable[[], object]) -> str:
     return app if isinstance(app, str) else f"{app.__module__}:{app.__qualname__}"
 
 
+def _check_loop() -> None:
+    if not HAS_UNIX_SIGNALS and isinstance(asyncio.get_running_loop(), asyncio.SelectorEventLoop):
+        raise RuntimeError(
+            needs_unix("a TestCluster on a selector loop", "use asyncio's default event loop")
+        )
+
+
 def _check_free(port: int) -> None:
     """Refuse a port at which another program listens: its answers would count as a member's."""
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if HAS_UNIX_SOCKET_RULES:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind(("127.0.0.1", port))
         except (OSError, OverflowError) as error:

@@ -6,7 +6,6 @@ import argparse
 import asyncio
 import os
 import shlex
-import signal
 import sys
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, suppress
@@ -21,20 +20,23 @@ from rafthttp.cli.output import (
     CommandFailedError,
     note,
     out,
+    out_lines,
 )
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.terminal import reading_keys, stop_on_signals
 from rafthttp.http.security.secret_files import copy_shared_secret
+from rafthttp.system import HAS_UNIX_SIGNALS
 from rafthttp.testing.hosts.failures import may_begin_failure
 from rafthttp.testing.processes import TestCluster
 
 _COLOURS: Final = ("36", "33", "35", "32", "34", "31", "96", "93", "95")
-_KEYS: Final = """\
-  1, 2, 3   kill that member as a crash would, or start it again
-  p and 1   pause n1, as an overloaded host would, or let it go on
-  q         stop all"""
-_KEYS_OF_WORKERS: Final = """\
-  w and 1   kill one worker of n1
-  m and 1   kill only the member process of n1"""
+_KEY_TO_KILL: Final = "  1, 2, 3   kill that member as a crash would, or start it again"
+_KEY_TO_PAUSE: Final = "  p and 1   pause n1, as an overloaded host would, or let it go on"
+_KEY_TO_STOP: Final = "  q         stop all"
+_KEYS_OF_WORKERS: Final = (
+    "  w and 1   kill one worker of n1",
+    "  m and 1   kill only the member process of n1",
+)
 
 
 class _UsersCluster(TestCluster):
@@ -103,20 +105,21 @@ def _explain(error: Exception, cluster: TestCluster, output: _StartOutput) -> st
 async def _run(app: str, nodes: int, port: int, workers: int) -> None:
     """Run the application until `q`, Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for ending in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(ending, stop.set)
-    colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ
+    stop_on_signals(stop.set)
+    # Windows' older console would print the codes of the colours.
+    colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ and sys.platform != "win32"
+    encoding = sys.stdout.encoding or "utf-8"
 
     def show(member_id: str, line: str) -> None:
         if stop.is_set():  # each member would report that the others end
             return
         colour = _COLOURS[int(member_id[1:]) - 1]
         name = f"\x1b[{colour}m{member_id} |\x1b[0m" if colours else f"{member_id} |"
+        encodable = line.encode(encoding, "backslashreplace").decode(encoding)
         try:
-            sys.stdout.write(f"{name} {line}\n")
+            sys.stdout.write(f"{name} {encodable}\n")
             sys.stdout.flush()
-        except BrokenPipeError:
+        except OSError:  # its reader has ended, which is no `BrokenPipeError` on Windows
             stop.set()
 
     output = _StartOutput(show)
@@ -134,15 +137,7 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         except (RuntimeError, TimeoutError) as error:
             raise CommandFailedError(_explain(error, cluster, output)) from None
         output.release()
-        out()
-        for member in cluster.members.values():
-            out(f"  {member.id}  {member.url}")
-        out()
-        variables = (f"{name}={value}" for name, value in cluster.client_environment.items())
-        out(f"For a Client: export {shlex.join(variables)}")
-        first = cluster.members["n1"]
-        secret_file = shlex.quote(first.environment["RAFTHTTP_SECRET_FILE"])
-        out(f"To see who leads: rafthttp status --url {first.url} --secret-file {secret_file}")
+        _print_introduction(cluster)
         with _keys(cluster, stop):
             await stopped
     finally:
@@ -153,6 +148,31 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         await cluster.stop_all()
 
 
+def _print_introduction(cluster: TestCluster) -> None:
+    """Print the members' URLs, and commands for the system's usual shell."""
+    out()
+    for member in cluster.members.values():
+        out(f"  {member.id}  {member.url}")
+    out()
+    first = cluster.members["n1"]
+    secret_file = first.environment["RAFTHTTP_SECRET_FILE"]
+    variables = cluster.client_environment.items()
+    if sys.platform == "win32":
+        export = "; ".join(f"$env:{name}={_for_powershell(value)}" for name, value in variables)
+        secret_file = _for_powershell(secret_file)
+    else:
+        export = "export " + shlex.join(f"{name}={value}" for name, value in variables)
+        secret_file = shlex.quote(secret_file)
+    out(f"For a Client: {export}")
+    out(f"To see who leads: rafthttp status --url {first.url} --secret-file {secret_file}")
+
+
+def _for_powershell(text: str) -> str:
+    """Quote a text. Double quotes suit cmd.exe, too."""
+    escaped = text.replace("`", "``").replace("$", "`$")
+    return f'"{escaped}"'
+
+
 @contextmanager
 def _keys(cluster: TestCluster, stop: asyncio.Event) -> Generator[None]:
     """Act on single keys, if stdin is a terminal."""
@@ -160,38 +180,29 @@ def _keys(cluster: TestCluster, stop: asyncio.Event) -> Generator[None]:
         out("Ctrl-C stops them.")
         yield
         return
-    import termios
-    import tty
-
-    has_workers = cluster.members["n1"].member_pid is not None
-    *keys, last = _KEYS.splitlines()
-    for line in (*keys, *(_KEYS_OF_WORKERS.splitlines() if has_workers else ()), last):
-        out(line)
+    out(_KEY_TO_KILL)
+    if HAS_UNIX_SIGNALS:
+        out(_KEY_TO_PAUSE)
+    if cluster.members["n1"].member_pid is not None:
+        out_lines(_KEYS_OF_WORKERS)
+    out(_KEY_TO_STOP)
     out()
     previous = ""
     tasks: set[asyncio.Task[None]] = set()
 
-    def on_key() -> None:
+    def on_key(key: str) -> None:
         nonlocal previous
-        for key in os.read(sys.stdin.fileno(), 64).decode("ascii", "ignore"):
-            if key == "q":
-                stop.set()
-            elif f"n{key}" in cluster.members:
-                task = _act(cluster, f"n{key}", previous)
-                if task is not None:
-                    tasks.add(task)
-                    task.add_done_callback(tasks.discard)
-            previous = key
+        if key == "q":
+            stop.set()
+        elif f"n{key}" in cluster.members:
+            task = _act(cluster, f"n{key}", previous)
+            if task is not None:
+                tasks.add(task)
+                task.add_done_callback(tasks.discard)
+        previous = key
 
-    loop = asyncio.get_running_loop()
-    before = termios.tcgetattr(sys.stdin)
-    tty.setcbreak(sys.stdin)  # keys come one by one, and Ctrl-C still works
-    loop.add_reader(sys.stdin, on_key)
-    try:
+    with reading_keys(on_key):
         yield
-    finally:
-        loop.remove_reader(sys.stdin)
-        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
 
 
 def _act(cluster: TestCluster, member_id: str, key: str) -> asyncio.Task[None] | None:
@@ -212,9 +223,13 @@ def _act(cluster: TestCluster, member_id: str, key: str) -> asyncio.Task[None] |
     if member.paused:
         out(f"{member_id} goes on")
         cluster.resume(member_id)
+        return None
+    try:
+        cluster.pause(member_id)
+    except RuntimeError as error:
+        out(str(error))
     else:
         out(f"pausing {member_id}")
-        cluster.pause(member_id)
     return None
 
 

@@ -31,6 +31,7 @@ from rafthttp.cli.output import (
 from rafthttp.cli.parser import Parser
 from rafthttp.http.security.secret_files import copy_shared_secret
 from rafthttp.support.temporary import temporary_directory
+from rafthttp.system import HAS_UNIX_SIGNALS, needs_unix
 
 if TYPE_CHECKING:
     import httpx
@@ -97,6 +98,9 @@ def cluster_options(parser: Parser) -> None:
 
 def cluster(options: Namespace) -> None:
     """Start one process and one port a node."""
+    if not HAS_UNIX_SIGNALS:
+        alternative = "run your own application with `rafthttp dev`"
+        raise CommandFailedError(needs_unix("`rafthttp cluster`", alternative))
     import httpx  # noqa: F401 - if it is missing, nothing is started
 
     nodes, port, data_dir = options.nodes, options.port, options.data_dir

@@ -31,6 +31,7 @@ from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.http import Tokens
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.log_format import LogFormatter, log_to_stderr
+from rafthttp.system import HAS_UNIX_SIGNALS, needs_unix
 
 if TYPE_CHECKING:
     from rafthttp.admin.access import Network
@@ -71,6 +72,8 @@ def run_node(
     options: Namespace, adapt: Callable[[ServeOptions], ServeOptions] = lambda checked: checked
 ) -> int:
     """Check the options and serve. If the log is JSON, an error is a line of the log, too."""
+    if not HAS_UNIX_SIGNALS:
+        raise CommandFailedError(needs_unix("`rafthttp serve`"))
     from rafthttp.cli.service import process
 
     as_json = options.log_format == "json"

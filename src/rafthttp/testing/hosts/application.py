@@ -16,6 +16,7 @@ from typing import Any
 from rafthttp.interpreter.secrecy import copy_environment
 from rafthttp.raft.errors import describe_error
 from rafthttp.support.tracebacks import format_frames
+from rafthttp.system import HAS_MEMBER_PROCESS, HAS_UNIX_SIGNALS
 from rafthttp.testing.hosts.loading import CannotImportError, CannotServeError, is_wsgi, load
 from rafthttp.testing.hosts.preparation import prepare_server
 from rafthttp.testing.hosts.reporting import FAILED_IMPORT, REFUSAL
@@ -23,12 +24,21 @@ from rafthttp.testing.hosts.reporting import FAILED_IMPORT, REFUSAL
 
 def main(target: str, port: int, workers: int) -> None:
     """Serve the application named `MODULE:ATTRIBUTE`, or made by the function of that name."""
+    if not HAS_UNIX_SIGNALS:
+        from rafthttp.testing.hosts.windows_group import enter_group
+
+        enter_group()
     if workers > 1:
         os.environ["RAFTHTTP_WORKERS"] = "1"
     environment = copy_environment()
     directory = os.getcwd()
     prepare_server()
     app = _load_or_explain(target)
+    if is_wsgi(app) and not HAS_MEMBER_PROCESS:
+        from rafthttp.testing.hosts import threaded_wsgi
+
+        threaded_wsgi.serve(app, port)
+        return
     server = "gunicorn" if is_wsgi(app) else "uvicorn"
     if find_spec(server) is None:
         raise CannotServeError(f"the application is served by {server}: pip install {server}")

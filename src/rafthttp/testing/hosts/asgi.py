@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import sys
@@ -11,6 +12,7 @@ import uvicorn
 
 from rafthttp.http import raft_protocol
 from rafthttp.http.uvicorn_support.server import keep_paused_workers, logged_request
+from rafthttp.system import HAS_UNIX_SOCKET_RULES
 from rafthttp.testing.hosts import copies, preparation, reporting, roles
 from rafthttp.testing.hosts.loading import load
 
@@ -20,7 +22,11 @@ _TARGET: Final = "_RAFTHTTP_TEST_APPLICATION"
 def serve_alone(app: Any, port: int) -> None:
     """Serve in this process until SIGTERM."""
     server = uvicorn.Server(uvicorn.Config(lambda: _served(app), factory=True, **_options(port)))
-    server.run()
+    if HAS_UNIX_SOCKET_RULES:
+        server.run()
+    else:
+        with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+            runner.run(server.serve())
     if not server.started:
         sys.exit(3)  # uvicorn has logged why
 

@@ -7,9 +7,14 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from rafthttp.host.host import NO_MEMBER
+from rafthttp.node.web.first_request import START_FAILED
+from rafthttp.system import HAS_MEMBER_PROCESS
 from rafthttp.testing.hosts.reporting import FAILED_IMPORT, REFUSAL
 
 _TRACEBACK: Final = "Traceback (most recent call last)"
+
+_NO_MEMBER: Final = NO_MEMBER if HAS_MEMBER_PROCESS else START_FAILED.removesuffix("%s")
+"""Begins the line in which a WSGI server that goes on says why its member does not start."""
 
 _LIFESPAN_FAILED: Final = "Application startup failed"
 """uvicorn logs this behind the message of the application."""
@@ -39,7 +44,7 @@ class NeverReadyError(RuntimeError, TimeoutError):
 def may_begin_failure(line: str) -> bool:
     """Return whether a line may be the first of a report that `find_failure` reads."""
     has_mark = any(
-        mark in line for mark in (_TRACEBACK, REFUSAL, FAILED_IMPORT, NO_MEMBER, "ERROR")
+        mark in line for mark in (_TRACEBACK, REFUSAL, FAILED_IMPORT, _NO_MEMBER, "ERROR")
     )
     return has_mark or _SYNTAX_ERROR.match(line) is not None
 
@@ -49,7 +54,7 @@ def find_failure(lines: Sequence[str]) -> StartFailure | None:
     for position, line in enumerate(lines):
         if REFUSAL in line:
             return StartFailure(line.partition(REFUSAL)[2], [], is_refusal=True)
-        for mark in (FAILED_IMPORT, NO_MEMBER):
+        for mark in (FAILED_IMPORT, _NO_MEMBER):
             if mark in line:
                 return StartFailure(line.partition(mark)[2], _traceback_in(lines[:position]))
         if _LIFESPAN_FAILED in line:

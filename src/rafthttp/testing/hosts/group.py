@@ -1,36 +1,23 @@
-"""`ProcessGroup`: all processes of one host, from their start until the last has ended.
-
-The member process stays in the group of its web server here. So one signal reaches all processes at
-once, also one that is being started.
-"""
+"""`ProcessGroup`: all processes of one host, from their start until the last has ended."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
-import sys
-from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from abc import ABC, abstractmethod
+from asyncio.subprocess import Process
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final, Self
+from typing import Final
 
-from rafthttp.interpreter.secrecy import hides_variables
-from rafthttp.node.member_process import guard as guard_program
-from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.testing.hosts import roles
 from rafthttp.testing.hosts.roles import HostProcessKind
 
-_STOP_SECONDS: Final = 10.0
-_POLL_SECONDS: Final = 0.01
+STOP_SECONDS: Final = 10.0
+POLL_SECONDS: Final = 0.01
 
 
-class ProcessGroup:
-    """A web server with all processes that it starts, and their guard.
-
-    The guard is that of a member process. It ends the group once the test's process has gone.
+class ProcessGroup(ABC):
+    """A web server with all processes that it starts. None of them outlives the test's process.
 
     Attributes:
         server: the first process of the web server.
@@ -38,86 +25,38 @@ class ProcessGroup:
         reading: passes on what the processes print, and ends behind the last of them.
     """
 
-    def __init__(
-        self, guard: Process, server: Process, directory: Path, on_line: Callable[[str], None]
-    ) -> None:
+    def __init__(self, server: Process, directory: Path, on_line: Callable[[str], None]) -> None:
         self.server = server
-        self._guard, self.directory = guard, directory
+        self.directory = directory
         self.reading = start_task(self._read(on_line))
 
-    @classmethod
-    @hides_variables
-    async def start(
-        cls,
-        arguments: Sequence[str],
-        environment: Mapping[str, str],
-        directory: Path,
-        on_line: Callable[[str], None],
-    ) -> Self:
-        """Run Python with these arguments. Its processes note their roles in `directory`."""
-        make_directory(directory)
-        guard = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-I", "-S", guard_program.__file__, "0"),  # 0: the group it leads
-            stdin=PIPE,  # closes with this process
-            stdout=DEVNULL,
-            stderr=DEVNULL,  # it may outlive this process by seconds
-            process_group=0,  # Ctrl-C is for this process
-        )
-        try:
-            server = await asyncio.create_subprocess_exec(
-                *(sys.executable, *arguments),
-                env={**environment, roles.DIRECTORY: str(directory)},
-                stdin=DEVNULL,
-                stdout=PIPE,
-                stderr=STDOUT,
-                process_group=guard.pid,
-            )
-        except BaseException:
-            os.killpg(guard.pid, signal.SIGKILL)
-            await guard.communicate()
-            raise
-        return cls(guard, server, directory, on_line)
-
+    @abstractmethod
     def running(self, role: HostProcessKind) -> list[int]:
         """Return the ids of the processes that have this role now."""
-        return roles.running(self.directory, role)
 
+    @abstractmethod
     def pause(self) -> None:
-        """Let all processes but the guard stand still."""
-        self._send_to_all(signal.SIGSTOP)
-        _send(self._guard.pid, signal.SIGCONT)
+        """Let all processes stand still."""
 
+    @abstractmethod
     def resume(self) -> None:
         """Let all processes go on."""
-        self._send_to_all(signal.SIGCONT)
 
+    @abstractmethod
     async def kill(self) -> None:
         """Kill all processes, and wait until they have ended."""
-        self._send_to_all(signal.SIGKILL)
-        await asyncio.shield(self.reading)
 
+    @abstractmethod
     async def kill_one(self, role: HostProcessKind, pid: int) -> None:
         """Kill one of `running(role)`, and wait until it has ended."""
-        _send(pid, signal.SIGKILL)
-        while pid in self.running(role):  # noqa: ASYNC110 - it is no child of this process
-            await asyncio.sleep(_POLL_SECONDS)
 
+    @abstractmethod
     async def stop(self) -> None:
-        """Send SIGTERM to the server and the member process; kill what does not end in time."""
-        if self.server.returncode is None:
-            _send(self.server.pid, signal.SIGTERM)
-        for pid in self.running(HostProcessKind.MEMBER):
-            _send(pid, signal.SIGTERM)
-        try:
-            await asyncio.wait([self.reading], timeout=_STOP_SECONDS)
-        finally:
-            await self.kill()
+        """Ask the processes to end, and kill what has not ended after `STOP_SECONDS`."""
 
-    def _send_to_all(self, number: signal.Signals) -> None:
-        if self._guard.returncode is None:  # afterwards, its id may be that of another group
-            # macOS refuses a signal to a group in which all processes have ended.
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._guard.pid, number)
+    @abstractmethod
+    async def _close(self) -> None:
+        """Kill what is left behind the end of the output."""
 
     async def _read(self, on_line: Callable[[str], None]) -> None:
         assert self.server.stdout is not None
@@ -126,8 +65,7 @@ class ProcessGroup:
                 on_line(line.decode("utf-8", "replace").rstrip())
             await self.server.wait()
         finally:
-            self._send_to_all(signal.SIGKILL)
-            await self._guard.communicate()
+            await self._close()
 
 
 async def _next_line(output: asyncio.StreamReader) -> bytes:
@@ -138,8 +76,3 @@ async def _next_line(output: asyncio.StreamReader) -> bytes:
         return error.partial
     except asyncio.LimitOverrunError as error:
         return await output.read(error.consumed)
-
-
-def _send(pid: int, number: signal.Signals) -> None:
-    with suppress(ProcessLookupError):
-        os.kill(pid, number)

@@ -47,7 +47,7 @@ class Member:
 
     @property
     def worker_pids(self) -> list[int]:
-        """The ids of the workers that have loaded the application; none for a single process."""
+        """The ids of the workers that have loaded the application; none for ASGI in one process."""
         return [] if self.group is None else self.group.running(HostProcessKind.WORKER)
 
     @property

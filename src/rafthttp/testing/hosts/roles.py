@@ -2,6 +2,7 @@
 
 Each locks a file that is named after its role and its process id. The lock ends with the process,
 so a dead process is never listed, even if nobody has waited for it or its id is used again.
+On Windows, a host is a single process, which only notes its role.
 """
 
 from __future__ import annotations
@@ -29,9 +30,19 @@ def own_directory() -> Path:
     return Path(os.environ[DIRECTORY])
 
 
+def note(role: HostProcessKind) -> None:
+    """List this process in `noted`, also after its end."""
+    _own_file(role).touch()
+
+
+def noted(directory: Path, role: HostProcessKind) -> list[int]:
+    """Return the ids of the processes that have ever had this role."""
+    return [_pid_of(path) for path in directory.glob(f"{role}-*")]
+
+
 def register(role: HostProcessKind) -> None:
     """List this process until it ends."""
-    descriptor = os.open(own_directory() / f"{role}-{os.getpid()}", os.O_RDWR | os.O_CREAT, 0o600)
+    descriptor = os.open(_own_file(role), os.O_RDWR | os.O_CREAT, 0o600)
     os.lockf(descriptor, os.F_LOCK, 0)
 
 
@@ -43,5 +54,13 @@ def running(directory: Path, role: HostProcessKind) -> list[int]:
             try:
                 os.lockf(file.fileno(), os.F_TEST, 0)
             except (BlockingIOError, PermissionError):
-                found.append(int(path.name.partition("-")[2]))
+                found.append(_pid_of(path))
     return sorted(found)
+
+
+def _own_file(role: HostProcessKind) -> Path:
+    return own_directory() / f"{role}-{os.getpid()}"
+
+
+def _pid_of(path: Path) -> int:
+    return int(path.name.partition("-")[2])

@@ -9,6 +9,7 @@ import pytest
 from harness.processes.program import Program
 from rafthttp.contrib import shared_worker
 from rafthttp.contrib.shared_worker import Flag, SharedWorker
+from rafthttp.host.place.processes import Process
 
 WORKER = """
 import sys
@@ -65,3 +66,10 @@ def test_the_flags_have_no_file_that_a_kill_could_leave(tmp_path, monkeypatch):
 
 def test_the_settings_of_a_worker_can_still_be_pickled():
     assert pickle.loads(pickle.dumps({"worker": SharedWorker.create()})) == {"worker": None}
+
+
+def test_a_child_of_the_fork_server_knows_whether_its_worker_is_gone(monkeypatch):
+    monkeypatch.setattr("billiard.get_start_method", lambda: "forkserver")
+    unused_pid = 2**22 + 1  # no system gives out such a high id
+    assert SharedWorker(Process(unused_pid, None), None).is_gone()
+    assert not SharedWorker(Process.of(os.getpid()), None).is_gone()

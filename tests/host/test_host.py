@@ -64,6 +64,13 @@ async def test_on_windows_the_role_of_a_worker_is_refused(tmp_path, monkeypatch)
         await node_of(tmp_path, "Node(Count)").start()
 
 
+def test_on_windows_a_node_with_workers_runs_its_member_itself(tmp_path, monkeypatch):
+    monkeypatch.setattr(host_module, "HAS_MEMBER_PROCESS", False)
+    assert not node_of(tmp_path, "Node(Count, workers=True)")._host.uses_workers
+    monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
+    assert not node_of(tmp_path, "Node(Count)")._host.uses_workers
+
+
 @pytest.fixture
 def data_dir():
     """A directory that can have the member's socket. On macOS, `tmp_path` is too long."""

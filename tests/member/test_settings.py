@@ -25,6 +25,23 @@ async def test_members_on_other_machines_need_a_secret_file(tmp_path: Path, othe
             pass
 
 
+def test_on_windows_all_members_must_be_on_loopback(tmp_path, monkeypatch) -> None:
+    def check(other: str) -> None:
+        environment = {
+            "RAFTHTTP_ADDRESS": "127.0.0.1:1",
+            "RAFTHTTP_MEMBERS": f"127.0.0.1:1,{other}",
+            "RAFTHTTP_DATA_DIR": str(tmp_path),
+            "RAFTHTTP_TRUST": "192.0.2.0/24",  # a trusted machine is still another one
+        }
+        settings = NodeSettings().with_environment(environment)
+        settings.check_complete(keeps_data=False, is_typed=False)
+
+    monkeypatch.setattr("rafthttp.member.settings.CAN_FLUSH_DIRECTORIES", False)
+    check("localhost:2")
+    with pytest.raises(ConfigError, match="with other machines cannot run on Windows"):
+        check("192.0.2.1:1")
+
+
 async def test_a_state_machine_admits_no_host_without_the_secret() -> None:
     with pytest.raises(ConfigError, match="admit members in Go"):
         async with Node(NoState, trust=["127.0.0.0/8"]):

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from rafthttp import ConfigError
-from rafthttp.host.place import place as place_module
 from rafthttp.host.place.listening import listen_at
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
@@ -36,6 +35,12 @@ def refuse_sockets(monkeypatch, directory, number=errno.EOPNOTSUPP):
         real_bind(sock, name)
 
     monkeypatch.setattr(socket.socket, "bind", bind)
+
+
+def with_owner(status, user):
+    fields = list(status)
+    fields[stat.ST_UID] = user
+    return os.stat_result(fields)
 
 
 def check_moved_socket(place):
@@ -115,6 +120,21 @@ def test_a_file_that_names_no_members_socket_is_not_followed(place, content):
             place.connect(1)
 
 
+def test_the_owner_of_a_moved_socket_counts_and_not_that_of_its_record(place, monkeypatch):
+    def lstat(path):
+        status = os.lstat(path)
+        return with_owner(status, os.geteuid() + 1) if path == foreign else status
+
+    refuse_sockets(monkeypatch, place.directory)
+    with listen_at(place) as listening:
+        monkeypatch.setattr(Path, "lstat", lstat)
+        foreign = place.socket  # as in a folder that shows one owner for all files
+        place.connect(1).close()
+        foreign = Path(listening.getsockname())
+        with pytest.raises(PermissionError, match="belongs to another user"):
+            place.connect(1).close()
+
+
 def test_one_line_names_the_cause_if_no_directory_has_sockets(place, monkeypatch):
     refuse_sockets(monkeypatch, "/", errno.EPERM)
     with pytest.raises(ConfigError) as refusal, listen_at(place):
@@ -131,8 +151,9 @@ def test_root_may_use_a_directory_in_which_its_own_files_get_another_owner(place
     if os.geteuid() == 0:
         os.chown(lock, 1000, -1)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    monkeypatch.setattr(place_module, "_find_owner_of_new_files", lambda _: lock.stat().st_uid)
+    real_fstat = os.fstat
+    monkeypatch.setattr(os, "fstat", lambda file: with_owner(real_fstat(file), lock.stat().st_uid))
     place.prepare()
-    monkeypatch.setattr(place_module, "_find_owner_of_new_files", lambda _: 0)
+    monkeypatch.setattr(os, "fstat", lambda file: with_owner(real_fstat(file), 0))
     with pytest.raises(ConfigError, match="belongs to user"):
         place.prepare()

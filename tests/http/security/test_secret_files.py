@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import fcntl
 import os
 import random
 import struct
@@ -221,3 +222,21 @@ def test_without_hard_links_one_of_many_writers_makes_the_file(tmp_path, monkeyp
     assert path.read_text() == f"{winner}\n"
     assert path.stat().st_mode & 0o777 == 0o600
     assert list(path.parent.iterdir()) == [path]
+
+
+def test_without_hard_links_no_other_writer_gets_a_turn_until_the_rename(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EPERM, "no hard links")
+
+    def rename(new, path):
+        (lock_path,) = tmp_path.glob("*.rafthttp-lock")
+        with lock_path.open("rb") as lock, pytest.raises(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        os.rename(new, path)
+        renamed.append(path)
+
+    renamed = []
+    monkeypatch.setattr(os, "link", refuse)
+    monkeypatch.setattr(Path, "rename", rename)
+    secret_files.write_secret(tmp_path / "secret", "one")
+    assert renamed == [tmp_path / "secret"]

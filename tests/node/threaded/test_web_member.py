@@ -77,3 +77,24 @@ except RaftError as error:
         tmp_path, steps
     )
     assert not (tmp_path / "data").exists()
+
+
+def test_a_failed_start_is_named_and_a_later_request_tries_again(tmp_path):
+    steps = """
+import logging, os
+from rafthttp.node.threaded import web_member
+
+logging.disable()
+web_member.RETRY_SECONDS = 0
+open("data", "x").close()  # a file in place of the directory
+app.get("/about", endpoint="about")(lambda: "about")
+print(urllib.request.urlopen(f"http://{address}/about").read().decode())
+try:
+    client.call(Visits.add)
+except RaftError as error:
+    print("It could not start" in str(error))
+os.remove("data")
+print(urllib.request.urlopen(f"http://{address}/").read().decode(), node.process.failure)
+has_begun.wait()
+"""
+    assert run(tmp_path, steps) == "about\nTrue\n1 None\nthe job has ended\n"

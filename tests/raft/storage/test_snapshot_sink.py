@@ -1,5 +1,7 @@
 """A snapshot that cannot be read back or described is refused, and leaves nothing behind."""
 
+import errno
+
 import pytest
 
 from rafthttp.raft import FileSnapshotStore, MemorySnapshotStore
@@ -38,6 +40,18 @@ def test_a_snapshot_that_is_damaged_before_it_is_read_back_is_not_stored(tmp_pat
     with pytest.raises(StorageError):
         sink.close()
     assert not files(tmp_path)
+
+
+def test_a_snapshot_is_stored_in_a_file_system_without_modes(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EPERM, "no modes")
+
+    monkeypatch.setattr("pathlib.Path.chmod", refuse)
+    store = FileSnapshotStore(tmp_path)
+    sink = begun(store)
+    sink.close()
+    with store.open(sink.id)[1] as state:
+        assert state.read() == b"state"
 
 
 def test_a_description_that_would_be_too_large_to_read_is_not_written(tmp_path, monkeypatch):

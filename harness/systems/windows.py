@@ -28,6 +28,7 @@ block: Final = runpy.run_path(str(ROOT / "harness/pages/markdown.py"))["block"]
 
 TIMEOUT_SECONDS: Final = 240.0
 """Under Wine on a busy machine, the start of a web server can take more than a minute."""
+_LAST_OUTPUT_SECONDS: Final = 5.0
 wait_until: Final = partial(waiting.wait_until, timeout=TIMEOUT_SECONDS)
 
 
@@ -66,13 +67,19 @@ class Started:
 
     def kill(self) -> None:
         """Kill the program and its descendants."""
+        processes = []
         if self.process.poll() is None:
             with suppress(psutil.NoSuchProcess):
                 parent = psutil.Process(self.process.pid)
-                for process in (parent, *parent.children(recursive=True)):
-                    with suppress(psutil.NoSuchProcess):
-                        process.kill()
-        self.wait()
+                processes = [parent, *parent.children(recursive=True)]
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        _, alive = psutil.wait_procs(processes, TIMEOUT_SECONDS)
+        assert not alive
+        self.process.wait(TIMEOUT_SECONDS)
+        # Under Wine, the output need not end after uvicorn's reloader has replaced its server.
+        self._reader.join(_LAST_OUTPUT_SECONDS)
 
     def _read(self) -> None:
         assert self.process.stdout is not None

@@ -6,6 +6,7 @@ checkers understand nothing else.
 
 from __future__ import annotations
 
+import signal
 import sys
 import time
 from typing import Final
@@ -18,6 +19,20 @@ which pass descriptors. Without them, a member runs in the process that uses it.
 
 HAS_UNIX_SIGNALS: Final[bool] = not _IS_WINDOWS
 """Whether a process can be paused or asked to end, and an event loop can handle signals."""
+
+STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = tuple(
+    getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)
+)
+"""These ask a command to end: Ctrl-C, SIGTERM, and on Windows also Ctrl-Break."""
+
+HAS_POSIX_SHELL: Final[bool] = not _IS_WINDOWS
+"""Whether users type commands into a POSIX shell. On Windows, they use PowerShell."""
+
+KNOWS_USER_OF_PEER: Final[bool] = sys.platform == "linux"
+"""Whether a member can tell which user has connected to its Unix socket."""
+
+REFUSAL_SECONDS: Final[float] = 2.0 if _IS_WINDOWS else 0.0
+"""How long a connection to a closed port is tried again before it counts as refused."""
 
 SOCKETS_ARE_FILES: Final[bool] = not _IS_WINDOWS
 """Whether the functions of `os`, such as `dup2`, take the descriptor of a socket."""

@@ -73,3 +73,34 @@ def test_a_child_of_the_fork_server_knows_whether_its_worker_is_gone(monkeypatch
     unused_pid = 2**22 + 1  # no system gives out such a high id
     assert SharedWorker(Process(unused_pid, None), None).is_gone()
     assert not SharedWorker(Process.of(os.getpid()), None).is_gone()
+
+
+@pytest.mark.slow
+def test_a_worker_that_loads_the_adapter_after_its_start_still_has_flags():
+    """With another broker, only the result backend loads it, and `worker_init` is over by then."""
+    program = """
+from celery import signals
+import rafthttp.contrib.celery.backend
+from rafthttp.contrib.shared_worker import Flag, SharedWorker
+
+signals.worker_shutting_down.send("worker")
+print(SharedWorker.latest.is_set(Flag.STOPPING))
+"""
+    assert Program.check_output([sys.executable, "-c", program], text=True) == "True\n"
+
+
+@pytest.mark.slow
+def test_a_beat_that_alone_loads_the_adapter_takes_its_parent_for_the_worker():
+    program = """
+import os
+from celery import signals
+from rafthttp.contrib.celery.embedded_beat import exit_if_orphaned
+
+signals.beat_embedded_init.send("beat")
+exit_if_orphaned()
+print("goes on")
+os.getppid = lambda: -1
+exit_if_orphaned()
+print("goes on as an orphan")
+"""
+    assert Program.check_output([sys.executable, "-c", program], text=True) == "goes on\n"

@@ -10,6 +10,8 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final
 
+from rafthttp.system import HAS_UNIX_SIGNALS, STOP_SIGNALS
+
 _POLL_SECONDS: Final = 0.05
 _SPECIAL_KEY_PREFIXES: Final = (b"\x00", b"\xe0")
 """On Windows, an arrow or a function key is one of these, and then a code such as that of `q`."""
@@ -18,17 +20,16 @@ _SPECIAL_KEY_PREFIXES: Final = (b"\x00", b"\xe0")
 def stop_on_signals(stop: Callable[[], None]) -> None:
     """Call a function at each Ctrl-C and SIGTERM, and on Windows at Ctrl-Break."""
     loop = asyncio.get_running_loop()
-    if sys.platform == "win32":
 
-        def on_signal(*_: object) -> None:
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(stop)
+    def on_signal(*_: object) -> None:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(stop)
 
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGBREAK):
-            signal.signal(number, on_signal)  # noqa: TID251 - our own process
-    else:
-        for number in (signal.SIGINT, signal.SIGTERM):
+    for number in STOP_SIGNALS:
+        if HAS_UNIX_SIGNALS:
             loop.add_signal_handler(number, stop)
+        else:
+            signal.signal(number, on_signal)  # noqa: TID251 - our own process
 
 
 if sys.platform == "win32":

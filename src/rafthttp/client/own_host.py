@@ -61,7 +61,7 @@ _REMEDY: Final = (
 )
 _REMEDY_WITHOUT_MEMBER_PROCESS: Final = (
     "On Windows, it runs inside the web server. Start that, and set RAFTHTTP_ADDRESS to its address"
-    " for this program, such as 127.0.0.1:8000. In a test, write `with node:`"
+    " in this terminal, such as 127.0.0.1:8000. In a test, write `with node:`"
 )
 
 _BLOCKING_LIBRARY_REMEDY: Final = (
@@ -181,8 +181,9 @@ class OwnHost:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
         if self._process.is_on_thread or self._socket.is_refused:  # a test, or wrong settings
             return False
+        has_failed_here = not HAS_MEMBER_PROCESS and self._process.failure is not None
         return address != self.address or not (
-            self._has_member or self._process.is_worker or self._shares_port
+            self._has_member or self._process.is_worker or self._shares_port or has_failed_here
         )
 
     async def attempt(self, body: bytes, seconds: float) -> Frame:
@@ -276,6 +277,8 @@ class OwnHost:
         if not HAS_MEMBER_PROCESS:
             if process.failure is not None:
                 return f"It could not start: {process.failure}"
+            if self.address is not None:
+                return f"On Windows, it runs inside the web server. Start that at {self.address}"
             return _REMEDY_WITHOUT_MEMBER_PROCESS
         if (remedy := process.manual_start_advice()) is not None:
             return remedy

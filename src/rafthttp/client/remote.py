@@ -41,7 +41,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
-from rafthttp.system import HAS_MEMBER_PROCESS
+from rafthttp.system import SOCKETS_ARE_FILES
 
 _REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
 """A larger call waits for a stream. Proxies limit the body of a request, nginx to 1 MiB, and a
@@ -90,7 +90,7 @@ class Access:
         self.http = GreetingClient(
             settings.path, dial, settings.headers, self._identity, self._cluster.admit
         )
-        if settings.dial is None and HAS_MEMBER_PROCESS:  # its transport may be more than a socket
+        if settings.dial is None and SOCKETS_ARE_FILES:  # its transport may be more than a socket
             self.streams = Streams(self.http, self._tasks)
         return self.http
 

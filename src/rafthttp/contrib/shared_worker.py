@@ -60,6 +60,9 @@ class SharedWorker:
             self._memory = mmap.mmap(-1, len(Flag))
         SharedWorker.latest = self
 
+    def __repr__(self) -> str:
+        return f"SharedWorker(process {self.process.pid})"
+
     @classmethod
     def create(cls) -> SharedWorker:
         """Return a worker with clear flags, whose main process is this one."""

@@ -22,11 +22,9 @@ from rafthttp.node.member_process.standalone import complete_start, watch_joinin
 from rafthttp.node.served import ServedNode
 from rafthttp.node.standalone import create_node
 from rafthttp.raft.errors import DirectoryInUseError, ShutdownError
+from rafthttp.system import STOP_SIGNALS
 
 _log: Final = logging.getLogger("rafthttp.workers")
-
-_STOP_SIGNALS: Final = (signal.SIGINT, getattr(signal, "SIGBREAK", signal.SIGTERM))
-"""Ctrl-C, and Ctrl-Break, with which a program of Windows asks another one to end."""
 
 
 def run_unsupervised(on_serving: Callable[[], None], **fields: Any) -> None:
@@ -43,7 +41,7 @@ def run_unsupervised(on_serving: Callable[[], None], **fields: Any) -> None:
     set_up_supervised_log(supervision)
     node = create_node(supervision.node_options)
     member = _UnsupervisedMember(node, supervision)
-    for signal_number in _STOP_SIGNALS:
+    for signal_number in STOP_SIGNALS:
         signal.signal(signal_number, member.request_stop)  # noqa: TID251
     decision = Decision(ProcessRole.MEMBER_PROCESS, "`rafthttp member` runs it")
     # The port needs `add_reader`, which the default loop of Windows lacks.
@@ -63,7 +61,7 @@ class _UnsupervisedMember:
     def request_stop(self, *_: object) -> None:
         """Handle a signal. A second one ends the process at once, which loses no write."""
         self._is_stop_requested = True
-        for signal_number in _STOP_SIGNALS:
+        for signal_number in STOP_SIGNALS:
             signal.signal(signal_number, signal.SIG_DFL)  # noqa: TID251
 
     async def run(self, on_serving: Callable[[], None]) -> None:

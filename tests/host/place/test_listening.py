@@ -68,12 +68,17 @@ def test_the_socket_moves_out_of_a_directory_without_sockets(place, monkeypatch,
     check_moved_socket(place)
 
 
-def test_the_socket_moves_out_of_a_directory_that_shows_one_mode(place, monkeypatch):
+def test_an_open_mode_moves_the_socket_only_if_the_member_cannot_check_users(place, monkeypatch):
     def chmod(path, mode):
         os.chmod(path, 0o777 if path == place.socket else mode)
 
     monkeypatch.setattr(Path, "chmod", chmod)
+    monkeypatch.setattr("rafthttp.host.place.listening.KNOWS_USER_OF_PEER", False)
     check_moved_socket(place)
+    # Containers that share only this directory meet there.
+    monkeypatch.setattr("rafthttp.host.place.listening.KNOWS_USER_OF_PEER", True)
+    with listen_at(place):
+        assert place.socket.is_socket()
 
 
 def test_a_process_with_another_temporary_directory_finds_the_socket(place, monkeypatch):

@@ -71,3 +71,20 @@ def test_a_host_without_a_usable_address_or_with_a_port_in_use_is_an_error(
 ):
     with pytest.raises(OSError, match="IPv6 has failed"):
         listen_without_ipv6(monkeypatch, hosts, number, is_dual_stack=is_dual_stack)
+
+
+def test_a_missing_address_is_an_error_if_the_machine_has_its_family(monkeypatch):
+    """It may come up later, and a supervisor then starts the member again."""
+
+    def create_server(address, *, family, backlog):
+        if address[0] == "fd00::1":
+            raise OSError(errno.EADDRNOTAVAIL, "it is not up yet")
+        return Mock()
+
+    monkeypatch.setattr(socket, "create_server", create_server)
+    found = [
+        (socket.AF_INET6, 1, 6, "", ("fd00::1", 1)),
+        (socket.AF_INET, 1, 6, "", ("10.0.0.1", 1)),
+    ]
+    with pytest.raises(OSError, match="not up yet"):
+        list(listen_where_possible(found, 5, is_dual_stack=False))

@@ -6,6 +6,7 @@ import pytest
 
 from harness.systems.windows import free_address
 from rafthttp import Client, Node, RaftHttpError, StateMachine, command
+from rafthttp.http import clients_max
 
 SITE = """
 from starlette.applications import Starlette
@@ -60,7 +61,7 @@ def test_a_node_keeps_its_data_and_its_directory_to_itself(laptop):
 
 
 def test_a_cluster_with_other_machines_is_refused(laptop):
-    members = ["127.0.0.1:1", "192.0.2.1:1"]
+    members = ["127.0.0.1:1", "192.0.2.1:1"]  # nothing is dialled: the node also lacks a secret
     node = Node(Counter, address=members[0], members=members, data_dir=laptop.folder)
     with pytest.raises(RaftHttpError, match=r"cannot run on Windows.*WSL"):
         asyncio.run(start_and_stop(node))
@@ -81,3 +82,11 @@ def test_a_second_worker_is_refused(laptop):
     server = laptop.start("-m", "uvicorn", "shop:app", "--port", port, "--workers", "2")
     # Wine does not deliver the Ctrl-Break with which uvicorn would then stop the first worker.
     server.wait_for("use rafthttp.Client in all other processes")
+
+
+def test_only_a_selector_loop_limits_the_number_of_clients():
+    async def ask():
+        return clients_max()
+
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        assert runner.run(ask()) < 512 < asyncio.run(ask())

@@ -29,6 +29,14 @@ def test_booking(raft_in_memory, user):
 """
 STARLETTE_CLIENT = "__import__('starlette.testclient').testclient.TestClient(app)"
 
+# uvicorn reloads by sending Ctrl-C, which Wine does not deliver. This one kills its server instead.
+UVICORN_WITHOUT_CTRL_C = """
+import os, signal, uvicorn
+kill = os.kill
+os.kill = lambda pid, _: kill(pid, signal.SIGTERM)
+uvicorn.main()
+"""
+
 WITHOUT_COPY = """
 from fastapi import FastAPI
 from rafthttp import AsyncClient, Node, StateMachine, command, query
@@ -163,19 +171,54 @@ def test_a_second_server_names_the_one_that_has_the_directory_and_later_takes_ov
     wait_until(lambda: request("GET", f"http://{second}/seats") == (200, '{"A1":"ada"}\n'))
 
 
-@pytest.mark.parametrize("site", ASGI_SITES)
-def test_an_asgi_site_under_uvicorn_keeps_its_data_across_a_restart(laptop, site):
-    """uvicorn reloads by sending Ctrl-C, which Wine does not deliver. So this test kills it."""
+@pytest.mark.parametrize("site", ["workers", "without copy"])
+def test_a_site_that_is_written_for_workers_runs_in_one_process(laptop, site):
     laptop.write("seats.py", ASGI_SITES[site])
     address = free_address()
     command = ("-m", "uvicorn", "seats:app", "--port", address.split(":")[1])
-    server = laptop.start(*command, RAFTHTTP_DATA_DIR="data")
+    laptop.start(*command, RAFTHTTP_DATA_DIR="data")
     answer("POST", f"http://{address}/seats/A1?user=ada")
-    server.kill()
-    # With --reload, the server is a child process, and has another kind of event loop.
-    laptop.start(*command, "--reload", RAFTHTTP_DATA_DIR="data")
     assert answer("GET", f"http://{address}/seats") == {"A1": "ada"}
     assert "leader" in laptop.run("-m", "rafthttp", "status", "--url", f"http://{address}")
+
+
+def test_the_tutorial_for_fastapi_under_uvicorn_with_a_reload(laptop):
+    laptop.write("seats.py", fastapi_site() + "app.get('/edition')(lambda: 'first')")
+    address = free_address()
+    options = ("seats:app", "--reload", "--port", address.split(":")[1])
+    laptop.start("-c", UVICORN_WITHOUT_CTRL_C, *options, RAFTHTTP_DATA_DIR="data")
+    answer("POST", f"http://{address}/seats/A1?user=ada")
+    edit_until_served(laptop.folder / "seats.py", "first", "second", f"http://{address}/edition")
+    assert answer("GET", f"http://{address}/seats") == {"A1": "ada"}
+
+
+def test_the_three_processes_of_the_tutorial_for_fastapi_survive_a_kill(laptop):
+    laptop.write("seats.py", fastapi_site())
+    addresses = [free_address() for _ in range(3)]
+
+    def start(address):
+        port = address.split(":")[1]
+        return laptop.start(
+            *("-m", "uvicorn", "seats:app", "--port", port),
+            RAFTHTTP_MEMBERS=",".join(addresses),
+            RAFTHTTP_ADDRESS=address,
+            RAFTHTTP_DATA_DIR=f"~/raft-data/{port}",
+        )
+
+    def wait_ready(address):
+        wait_until(lambda: request("GET", f"http://{address}/raft/readyz") == (200, "ok\n"))
+
+    first, second, third = addresses
+    first_server, *_ = map(start, addresses)
+    for address in addresses:
+        wait_ready(address)
+    answer("POST", f"http://{first}/seats/B7?user=ada")
+    first_server.kill()
+    answer("POST", f"http://{second}/seats/C3?user=bob")
+    assert answer("GET", f"http://{third}/seats") == {"B7": "ada", "C3": "bob"}
+    start(first)
+    wait_ready(first)
+    assert answer("GET", f"http://{first}/seats") == {"B7": "ada", "C3": "bob"}
 
 
 @pytest.mark.parametrize("site", [*ASGI_SITES, "flask"])

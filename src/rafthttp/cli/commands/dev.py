@@ -21,11 +21,12 @@ from rafthttp.cli.output import (
     note,
     out,
     out_lines,
+    writing_to_pipe,
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.terminal import reading_keys, stop_on_signals
 from rafthttp.http.security.secret_files import copy_shared_secret
-from rafthttp.system import HAS_UNIX_SIGNALS
+from rafthttp.system import HAS_ESCAPE_SEQUENCES, HAS_POSIX_SHELL, HAS_UNIX_SIGNALS
 from rafthttp.testing.hosts.failures import may_begin_failure
 from rafthttp.testing.processes import TestCluster
 
@@ -106,8 +107,7 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
     """Run the application until `q`, Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
     stop_on_signals(stop.set)
-    # Windows' older console would print the codes of the colours.
-    colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ and sys.platform != "win32"
+    colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ and HAS_ESCAPE_SEQUENCES
     encoding = sys.stdout.encoding or "utf-8"
 
     def show(member_id: str, line: str) -> None:
@@ -117,9 +117,10 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         name = f"\x1b[{colour}m{member_id} |\x1b[0m" if colours else f"{member_id} |"
         encodable = line.encode(encoding, "backslashreplace").decode(encoding)
         try:
-            sys.stdout.write(f"{name} {encodable}\n")
-            sys.stdout.flush()
-        except OSError:  # its reader has ended, which is no `BrokenPipeError` on Windows
+            with writing_to_pipe():
+                sys.stdout.write(f"{name} {encodable}\n")
+                sys.stdout.flush()
+        except BrokenPipeError:
             stop.set()
 
     output = _StartOutput(show)
@@ -157,12 +158,12 @@ def _print_introduction(cluster: TestCluster) -> None:
     first = cluster.members["n1"]
     secret_file = first.environment["RAFTHTTP_SECRET_FILE"]
     variables = cluster.client_environment.items()
-    if sys.platform == "win32":
-        export = "; ".join(f"$env:{name}={_for_powershell(value)}" for name, value in variables)
-        secret_file = _for_powershell(secret_file)
-    else:
+    if HAS_POSIX_SHELL:
         export = "export " + shlex.join(f"{name}={value}" for name, value in variables)
         secret_file = shlex.quote(secret_file)
+    else:
+        export = "; ".join(f"$env:{name}={_for_powershell(value)}" for name, value in variables)
+        secret_file = _for_powershell(secret_file)
     out(f"For a Client: {export}")
     out(f"To see who leads: rafthttp status --url {first.url} --secret-file {secret_file}")
 

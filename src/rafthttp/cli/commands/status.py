@@ -27,12 +27,13 @@ from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.features import load
 from rafthttp.features.text import size_text, table, time_text
 from rafthttp.http.passwords import without_login_pieces
+from rafthttp.system import REFUSAL_SECONDS
 
 MEMBER_URL: Final = "http://127.0.0.1:8100"
 """The README and the guides start `rafthttp member` at this address."""
 
 _WATCH_SECONDS: Final = 1.0
-_PROBE_SECONDS: Final = 1.0
+_PROBE_SECONDS: Final = 1.0 + REFUSAL_SECONDS
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
 _ANSWER_BYTES_MAX: Final = 1 << 20
 _COLUMNS: Final = (

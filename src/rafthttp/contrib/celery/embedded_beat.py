@@ -13,17 +13,20 @@ from typing import Any, Final
 from celery.signals import beat_embedded_init
 
 from rafthttp.contrib.shared_worker import SharedWorker
+from rafthttp.host.place.processes import Process
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
-
-_workers_by_pid: Final[dict[int, SharedWorker | None]] = {}
+_workers_by_pid: Final[dict[int, SharedWorker]] = {}
 """The key is the id of an embedded beat, so that any other process finds no entry for itself."""
 
 
 @beat_embedded_init.connect
 def _note_worker(**_: Any) -> None:
-    _workers_by_pid[os.getpid()] = SharedWorker.latest
+    worker = SharedWorker.latest
+    if worker is None or worker.process.pid == os.getpid():  # only the beat has loaded this package
+        worker = SharedWorker(Process.of(os.getppid()), source=None)
+    _workers_by_pid[os.getpid()] = worker
 
 
 def exit_if_orphaned() -> None:

@@ -7,6 +7,7 @@ Such a task neither fails nor is acknowledged, and the cluster hands it out agai
 from __future__ import annotations
 
 import logging
+import os
 import sys
 import time
 from contextlib import ExitStack
@@ -19,6 +20,7 @@ from rafthttp.contrib.celery.handlers import run_handler, start_handler
 from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
 from rafthttp.contrib.shared_worker import Flag, SharedWorker
 from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
+from rafthttp.host.place.processes import Process
 from rafthttp.state.sessions.patience import patiently
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
@@ -51,6 +53,9 @@ def note_stop(**_: Any) -> None:
 
 def connect_signals() -> None:
     """Connect the handlers that run when a worker starts or stops, and around each task."""
+    if SharedWorker.latest is None:
+        # With another broker, a worker loads its result backend only after `worker_init`.
+        SharedWorker(Process.of(os.getpid()), source=None)
     signals.worker_init.connect(_prepare_worker)
     signals.worker_process_init.connect(_prepare_spawned_process)
     signals.worker_shutting_down.connect(note_stop)

@@ -21,6 +21,7 @@ from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.member.data_dirs import SHARED_MEMORY, temporary_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.private_files import FILE_MODE, NEW_FILE, open_file
+from rafthttp.system import KNOWS_USER_OF_PEER
 
 _BACKLOG: Final = 1024
 
@@ -64,7 +65,12 @@ def _listen_elsewhere(place: MemberPlace, refusal: str, stack: ExitStack) -> soc
                 continue
             stack.push(attempt.pop_all())
         stack.enter_context(_record_path(place.socket, temporary.socket))
-        _log.info("%s, so the socket is %s", refusal, temporary.socket)
+        _log.warning(
+            "%s, so the socket is %s. Use such a directory only for development, because its file"
+            " locks may be unreliable",
+            refusal,
+            temporary.socket,
+        )
         return listening
     raise ConfigError(
         f"{refusal}, nor can {' or '.join(failures)}. Give the member a writable /tmp, or a data"
@@ -95,7 +101,10 @@ def _listen_privately(path: Path) -> Generator[socket.socket]:
                 listening.bind(name)
             path.chmod(FILE_MODE)  # nobody can connect before `listen`
             status = path.lstat()
-            if status.st_uid != os.geteuid() or status.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            admits_others = (
+                status.st_mode & (stat.S_IRWXG | stat.S_IRWXO) and not KNOWS_USER_OF_PEER
+            )
+            if status.st_uid != os.geteuid() or admits_others:
                 raise PermissionError("it would not be private")
             listening.listen(_BACKLOG)
             listening.setblocking(False)

@@ -157,9 +157,16 @@ def _make_room() -> None:
 def descriptors_max() -> int:
     """Return how many files and sockets this process may have open."""
     if sys.platform == "win32":
-        assert SELECTED_SOCKETS_MAX is not None, "this limit is far below that of its handles"
-        return SELECTED_SOCKETS_MAX
+        return _find_limit_of_loop() or 1 << 24  # its limit of handles
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
+def _find_limit_of_loop() -> int | None:
+    """Return how many sockets the running event loop can watch, if it has such a limit."""
+    with suppress(RuntimeError):  # no loop runs
+        if isinstance(asyncio.get_running_loop(), asyncio.SelectorEventLoop):
+            return SELECTED_SOCKETS_MAX
+    return None
 
 
 def clients_max() -> int:

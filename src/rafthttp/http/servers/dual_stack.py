@@ -20,7 +20,7 @@ _NO_SUCH_FAMILY: Final = (errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EADDR
 def listen_where_possible(
     addresses: Iterable[tuple[Any, ...]], backlog: int, *, is_dual_stack: bool
 ) -> Iterator[socket.socket]:
-    """Yield a listening socket for each of a host's addresses that this machine has.
+    """Yield a listening socket for each of a host's addresses, if the machine has its family.
 
     A container without IPv6 still lists `::1` for `localhost`.
 
@@ -30,7 +30,7 @@ def listen_where_possible(
         is_dual_stack: Whether `[::]` and `0.0.0.0` may stand in for each other.
 
     Raises:
-        OSError: The machine has none of the addresses, or a port is in use or forbidden.
+        OSError: The machine lacks an address or all families, or a port is in use or forbidden.
     """
     distinct = list(dict.fromkeys((family, address) for family, *_, address in addresses))
     failures = []
@@ -38,7 +38,7 @@ def listen_where_possible(
         try:
             yield socket.create_server(address, family=family, backlog=backlog)
         except OSError as error:
-            if error.errno not in _NO_SUCH_FAMILY:
+            if error.errno not in _NO_SUCH_FAMILY or _has_family(family):
                 raise
             failures.append(error)
     if len(failures) < len(distinct):
@@ -48,6 +48,16 @@ def listen_where_possible(
         raise failures[0]
     family, wildcard = _OTHER_WILDCARDS[host]
     yield socket.create_server((wildcard, port), family=family, backlog=backlog)
+
+
+def _has_family(family: socket.AddressFamily) -> bool:
+    """Return whether the machine has IPv4 or IPv6. A missing address may then only be late."""
+    loopback = "::1" if family == socket.AF_INET6 else "127.0.0.1"
+    try:
+        socket.create_server((loopback, 0), family=family, backlog=0).close()
+    except OSError:
+        return False
+    return True
 
 
 def listen_in_other_family(listening: socket.socket, backlog: int) -> list[socket.socket]:

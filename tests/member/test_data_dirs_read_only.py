@@ -15,6 +15,6 @@ def test_the_first_writable_directory_is_chosen(tmp_path, monkeypatch, writable,
     for name in writable.split():
         (tmp_path / name).mkdir()
     monkeypatch.setattr(data_dirs, "_SHARED", str(tmp_path / "tmp"))
-    monkeypatch.setattr(data_dirs, "_SHARED_MEMORY", str(tmp_path / "shm"))
+    monkeypatch.setattr(data_dirs, "SHARED_MEMORY", str(tmp_path / "shm"))
     monkeypatch.setattr(tempfile, "gettempdir", lambda: (tmp_path / "python").resolve(strict=True))
     assert data_dirs.temporary_path("key").parent == tmp_path / chosen

@@ -31,6 +31,9 @@ TIMEOUT_SECONDS: Final = 240.0
 _LAST_OUTPUT_SECONDS: Final = 5.0
 wait_until: Final = partial(waiting.wait_until, timeout=TIMEOUT_SECONDS)
 
+# Each new opener would read the system's certificates, which is slow under Wine.
+_OPENER: Final = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
 
 class Started:
     """A running Python program, and all that it has printed."""
@@ -134,10 +137,9 @@ def free_address() -> str:
 
 def request(method: str, url: str, form: bytes | None = None) -> tuple[int, str] | None:
     """Return the status and the body of an answer, or None if the server gives none."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     message = urllib.request.Request(url, form, method=method)  # noqa: S310
     try:
-        answer = opener.open(message, timeout=TIMEOUT_SECONDS)
+        answer = _OPENER.open(message, timeout=TIMEOUT_SECONDS)
     except urllib.error.HTTPError as error:
         answer = error
     except OSError:

@@ -512,7 +512,8 @@ async def _check_readmissible(
     if server.address != request.address:
         raise ConfigurationChangeError(
             f"server {request.id} is already a member, at {server.address}: give the new server"
-            " another id (RAFTHTTP_ID). Only if it replaces that member, remove the old one first"
+            " another id (RAFTHTTP_ID) and an empty data directory. Only if it replaces that"
+            " member, remove the old one first"
         )
     await check_state_lost(raft, server, _remaining(deadline) / 2)
     log.warning(

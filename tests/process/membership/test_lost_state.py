@@ -79,9 +79,15 @@ def test_a_second_node_under_a_members_id_is_refused(cluster: ServeCluster) -> N
     cluster.start(stranger)
     wait_until(
         lambda: (
-            "give the new server another id"
+            "give the new server another id (RAFTHTTP_ID) and an empty data directory"
             in ((cluster.status(stranger) or {}).get("join_error") or "")
         ),
         "the refusal",
     )
     assert (cluster.status(leader) or {})["servers"] == before
+
+    stranger.kill()
+    stranger.id = "another"
+    shutil.rmtree(stranger.data_dir)
+    cluster.start(stranger)
+    wait_until(lambda: len(cluster.status(leader)["servers"]) > len(before), "the advice works")

@@ -18,6 +18,7 @@ from typing import Final
 from rafthttp import RaftHttpError
 from rafthttp.features.text import size_text
 from rafthttp.raft.errors import one_line
+from rafthttp.raft.secret_forms import hide_secrets
 from rafthttp.system import HAS_ESCAPE_SEQUENCES
 
 _WIDTH: Final = 24
@@ -44,7 +45,7 @@ class CommandFailedError(RaftHttpError):
     """
 
     def __init__(self, text: str, code: int = ExitCode.FAILED) -> None:
-        super().__init__(text)
+        super().__init__(hide_secrets(text))
         self.code = code
 
 
@@ -54,7 +55,7 @@ class AccessRefusedError(CommandFailedError):
 
 def print_error(text: str) -> None:
     """Print an error as one line on stderr. Spaces within its lines stay, as in a quoted key."""
-    pieces = [piece.strip() for piece in re.split(r"[^\S ]+", text)]
+    pieces = [piece.strip() for piece in re.split(r"[^\S ]+", hide_secrets(text))]
     line = one_line(" ".join(filter(None, pieces))) or "unknown error"
     print(f"rafthttp: {line}", file=sys.stderr)  # noqa: T201 - the command line's output
 

@@ -150,7 +150,7 @@ async def test_a_refused_secret_is_logged_once_with_the_restart(caplog):
     for _ in range(50):
         log.note("n2:1", ClientResponse(403, Headers(()), b"members only"), is_upgrade=False)
     (warning,) = caplog.messages
-    assert "If it has changed, restart" in warning
+    assert "the same secret. If it has changed, restart" in warning
 
 
 @pytest.mark.parametrize("kind", ["secret", "rule"])

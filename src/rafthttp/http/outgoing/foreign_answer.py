@@ -56,7 +56,7 @@ class ForeignAnswerLog:
             self._last_passing_at[address] = now
         text = describe(response, self._path, is_upgrade=is_upgrade)
         if suggests_another_secret(response):
-            text += " If it has changed, restart each member that has a copy of the old one"
+            text += ". If it has changed, restart each member that has a copy of the old one"
         if log_limit.allow(address, cause=text):
             _log.warning("cannot reach a member at %s: %s %s", self._path, address, text)
 

@@ -15,6 +15,7 @@ import logging
 import secrets as random
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
+from http import HTTPStatus
 from itertools import count
 from typing import Final
 
@@ -22,7 +23,7 @@ from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.security import signatures
 from rafthttp.http.security.access import IPAddress, parse_networks
 from rafthttp.http.security.roles import Role, role_key
-from rafthttp.http.security.secret_files import entry_error, place_below_comment
+from rafthttp.http.security.secret_files import entry_error, place_below_comment, place_if_quoted
 from rafthttp.http.security.signatures import Signature, SigningKey
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError
@@ -116,6 +117,7 @@ class Identity:
             )
         self._secrets = tuple(values)
         self._below_comment = place_below_comment(values[0])
+        self._quoted_places = [place for value in values if (place := place_if_quoted(value))]
         self._keys = [SigningKey(value) for value in values]
         self._keys_of_all_roles = [
             SigningKey(role_key(value, role), role) for role in Role for value in values
@@ -161,11 +163,28 @@ class Identity:
                 self._below_comment,
             )
             self._below_comment = None
+        if signature is None and "Signature" in headers:
+            self._warn_of_quotes()
         return signature
+
+    def _warn_of_quotes(self) -> None:
+        """Log, once, which secrets have quotes around them. Call it if a peer has another one."""
+        for place in self._quoted_places:
+            _log.warning(
+                "%s and another server or client seem to have different secrets. Its own has quotes"
+                " around it (%s), which are a part of the secret. Write that line in the same way"
+                " on all hosts",
+                self.server_id,
+                place,
+            )
+        self._quoted_places = []
 
     def check_response(self, status: int, request: str, headers: Headers) -> Signature | None:
         """Return the signature of the response to one's own request, None without a valid one."""
-        return signatures.check_response(self._keys, status, request, headers)
+        signature = signatures.check_response(self._keys, status, request, headers)
+        if signature is None and status == HTTPStatus.FORBIDDEN:
+            self._warn_of_quotes()
+        return signature
 
     def freshness(self, request: Signature) -> Freshness:
         """Return whether a request is new, and remember that it was received."""

@@ -26,8 +26,9 @@ from typing import Final
 from rafthttp.disk_flush import flush
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.secret_forms import HIDDEN, hide_secrets
 from rafthttp.raft.support.home import expand_home
-from rafthttp.raft.support.inputs import encoding_of, parse_file_path
+from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
 
 SIZE_BYTES_MAX: Final = 64 << 10
 """A file with hundreds of tokens is smaller; a wrong path may lead to anything."""
@@ -49,6 +50,7 @@ _SHARED_FILE_REMEDY: Final = (
 _COMMENT: Final = re.compile(r"^(?:#|(?:;+|//+)(?:\s|$))|\s#+(?:\s|$)")
 _WORD_AND_COMMENT: Final = re.compile(r"(\S+)\s+#")
 _INVISIBLE: Final = re.compile("[\ufeff\u200b]")  # from joined files, and from copied web pages
+_LONG_BARE_NAME: Final = re.compile(r"[^/\\]{32,}(?<!\.\w{3})(?<!\.secret)(?<!\.token)")
 
 # Tags of the entries of an access control list (Linux, include/uapi/linux/posix_acl.h).
 _ACL_USER, _ACL_OWN_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
@@ -79,6 +81,11 @@ def place_below_comment(entry: str) -> str | None:
     return entry.place if isinstance(entry, _FileEntry) and entry.follows_comment else None
 
 
+def place_if_quoted(entry: str) -> str | None:
+    """Return file and line of an entry that has quotes around it, which are a part of it."""
+    return entry.place if isinstance(entry, _FileEntry) and unquoted(entry) != entry else None
+
+
 def entry_error(entry: str, text: str) -> ConfigError:
     """Make the error for a wrong secret or token; it names file and line if it is from a file."""
     return ConfigError(f"{entry.place}: {text}" if isinstance(entry, _FileEntry) else text)
@@ -104,6 +111,11 @@ def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[_SecretEnt
             mode = os.fstat(file.fileno()).st_mode
             data = file.read(SIZE_BYTES_MAX + 1)
     except OSError as error:
+        if _may_be_content(str(path)):
+            raise ConfigError(
+                f"cannot read {HIDDEN}: {error.strerror}. Write the secret, key or token into a"
+                " file, and give the path of that file"
+            ) from None
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     if len(data) > SIZE_BYTES_MAX:
         raise ConfigError(f"{path} has more than {SIZE_BYTES_MAX} bytes; is it the right file?")
@@ -132,6 +144,14 @@ def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[_SecretEnt
             " `rafthttp secret` prints a new one"
         )
     return tuple(entries), stat.S_IMODE(mode)
+
+
+def _may_be_content(path: str) -> bool:
+    """Return whether a path may be what its file should contain, which can have any form."""
+    with suppress(OSError):  # the working directory may be deleted
+        path = path.removeprefix(os.getcwd() + os.sep)  # `rafthttp member` makes paths absolute
+    token = path.rpartition(":")[2]
+    return bool(_LONG_BARE_NAME.fullmatch(path)) or hide_secrets(token).startswith(HIDDEN)
 
 
 def _without_comment(line: str) -> str:

@@ -1,0 +1,32 @@
+"""Random words are hidden, and names stay."""
+
+import base64
+import random
+
+import pytest
+
+from rafthttp.raft.secret_forms import HIDDEN, hide_secrets
+
+
+@pytest.mark.parametrize("encode", [base64.b16encode, base64.b64encode, base64.urlsafe_b64encode])
+def test_random_words_are_hidden(encode):
+    generator = random.Random(0)
+    for _ in range(200):
+        word = encode(generator.randbytes(32)).decode()
+        assert hide_secrets(f"cannot read {word}: no") == f"cannot read {HIDDEN}: no"
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "RAFTHTTP_CLOSE_SILENT_CONNECTIONS",
+        "MyApplicationStateMachineForHTTPOrders",
+        "shop-0.shop-headless-of-the-production-site.svc.cluster.local:8100",
+        "0b5e6c1a-7d7e-4a53-9f0c-2f1d6a9be111",
+        "session:q3Zr8KpW1xYb7NcV5mLd0HsT9uJe2GfA4oRi6XwBkEy",
+        rf"C:\volumes\{'0f' * 32}\data",
+        f"{'0f' * 32}.pem",
+    ],
+)
+def test_names_stay(name):
+    assert hide_secrets(f"it is {name}") == f"it is {name}"

@@ -2,6 +2,7 @@
 
 import base64
 import random
+import uuid
 
 import pytest
 
@@ -30,3 +31,10 @@ def test_random_words_are_hidden(encode):
 )
 def test_names_stay(name):
     assert hide_secrets(f"it is {name}") == f"it is {name}"
+
+
+def test_the_ids_of_clusters_stay_although_they_look_random():
+    old, new = (uuid.UUID(bytes=byte * 16, version=4).hex for byte in (b"a", b"z"))
+    text = f"a backup of the cluster {old}, and this is {new}"
+    assert hide_secrets(text) == text
+    assert old not in hide_secrets(f"cannot read {old}")

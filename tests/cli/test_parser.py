@@ -1,6 +1,7 @@
 """How arguments and variables become the values of options."""
 
 import random
+from base64 import urlsafe_b64encode
 
 import pytest
 
@@ -35,7 +36,7 @@ def test_values_arrive_unchanged_wherever_the_options_stand():
     [
         ([*SERVE, "--in-mem"], "there is no option --in-mem; did you mean --in-memory?"),
         ([*SERVE, "--no-insecure"], "there is no option --no-insecure"),
-        ([*SERVE, "-x"], "unrecognized arguments: -x"),
+        ([*SERVE, "-x"], "there is no option -x"),
         ([*SERVE, "extra"], "unrecognized arguments: extra"),
         ([*SERVE, "--insecure=0"], "--insecure takes no value"),
         ([*SERVE, "--path"], "--path: expected one argument"),
@@ -75,3 +76,50 @@ def test_a_wrong_variable_is_named_unless_a_flag_replaces_it(monkeypatch):
     assert read("serve", *SERVE, "--insecure").insecure
     with pytest.raises(CommandFailedError, match="RAFTHTTP_INSECURE is 'never'; it must be 1 or 0"):
         read("serve", *SERVE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "before", "field"),
+    [
+        ("cache delete", ["sessions"], "key"),
+        ("cache keys", ["sessions"], "pattern"),
+        ("cache clear", [], "namespace"),
+        ("lock release", [], "name"),
+        ("lock list", [], "prefix"),
+        ("queue purge", [], "queue"),
+        ("job run", [], "name"),
+        ("remove", [], "id"),
+        ("kv delete", [], "key"),
+    ],
+)
+def test_a_random_id_that_begins_with_hyphens_is_a_name(command, before, field):
+    rng = random.Random(command)
+    for start in ["-", "--", "-h", "-v", "--url"] * 10:
+        name = start + urlsafe_b64encode(rng.randbytes(30)).decode()
+        parts = [*([word] for word in before), [name]]
+        parts.insert(rng.randint(0, len(parts)), ["--url", "a:1"])
+        options = read(command, *(word for part in parts for word in part))
+        assert getattr(options, field) == name
+        assert options.url in ("a:1", ["a:1"])  # `kv` takes several
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments", "says"),
+    [
+        ("cache delete", ["sessions", "--old"], "then `--`, then the names"),
+        ("queue purge", ["--deadd"], "did you mean --dead?"),
+        ("queue purge", ["mail", "-dead"], "there is no option -dead"),
+        ("lock list", ["-a"], "there is no option -a"),
+        ("secret", ["-out"], "there is no option -out"),
+        ("backup", ["-hq"], "there is no option -hq"),
+    ],
+)
+def test_a_mistyped_option_is_neither_a_name_nor_a_call_for_help(command, arguments, says):
+    with pytest.raises(CommandFailedError) as raised:
+        read(command, *arguments)
+    assert says in str(raised.value)
+
+
+def test_short_flags_can_be_joined():
+    assert read("serve", *SERVE, "-vv").verbose

@@ -204,3 +204,12 @@ def test_an_option_for_encryption_counts_or_gets_a_warning(text, scheme, warns, 
     assert ("is ignored" in capsys.readouterr().err) == warns
     _http_urls(text, None)
     assert ("is ignored" in capsys.readouterr().err) == warns
+
+
+@pytest.mark.parametrize(
+    ("url", "path", "warns"),
+    [("http://a:1/raft", None, True), ("http://a:1/raft", "/raft", False), ("a:1/x", None, False)],
+)
+def test_the_endpoint_in_place_of_a_prefix_gets_a_warning(url, path, warns, capsys):
+    parse_targets(url, None, path)
+    assert ("remove /raft from the URL" in capsys.readouterr().err) is warns

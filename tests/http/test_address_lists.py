@@ -8,7 +8,16 @@ import re
 
 import pytest
 
-from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members, parse_urls
+from rafthttp.http.address_lists import (
+    names_tls,
+    parse_addresses,
+    parse_members,
+    parse_urls,
+    split_members,
+)
+from rafthttp.http.cluster_url import format_cluster_url
+from rafthttp.interpreter.secrecy import Secret
+from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError
 
 ADDRESSES = ["10.0.0.1:8000", "[::1]:81", "[fd00::2]:82", "Web-1.example:443", "db:5"]
@@ -111,3 +120,23 @@ def test_a_password_is_not_taken_for_an_address_with_a_name():
     with pytest.raises(ConfigError, match="remove it") as raised:
         parse_addresses("a:1,password=hunter2,ssl=True", "members")
     assert "hunter2" not in str(raised.value)
+
+
+def test_the_url_that_a_member_prints_is_a_list_of_members() -> None:
+    url = format_cluster_url(ADDRESSES)
+    settings = NodeSettings().with_environment({"RAFTHTTP_MEMBERS": url})
+    assert (settings.members, settings.is_https) == (tuple(sorted(ADDRESSES)), False)
+
+
+@pytest.mark.parametrize("hide", [str, Secret])
+def test_tls_in_that_url_counts_for_each_member(hide) -> None:
+    url = hide(format_cluster_url(["a:1", "b:2"]) + "?tls=true")
+    assert split_members(url, "members") == ["https://a:1/", "https://b:2"]
+    settings = NodeSettings().with_environment({"RAFTHTTP_MEMBERS": url}, loads_tls=False)
+    assert (settings.members, settings.is_https) == (("a:1", "b:2"), True)
+
+
+@pytest.mark.parametrize("end", ["?path=/x", "?tls=true&path=/x", "?path=/x&tls=true", "/shop"])
+def test_another_part_of_that_url_is_never_dropped(end: str) -> None:
+    with pytest.raises(ConfigError, match="more than an address"):
+        parse_addresses(format_cluster_url(ADDRESSES) + end, "members")

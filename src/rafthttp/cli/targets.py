@@ -10,7 +10,7 @@ from rafthttp.cli.lenient_url import find_options, parse_lenient_url
 from rafthttp.cli.options import read_tls
 from rafthttp.cli.output import CommandFailedError, ExitCode, note
 from rafthttp.http import TLSFiles
-from rafthttp.http.address_lists import Url, parse_urls, split_list
+from rafthttp.http.address_lists import Url, parse_urls, split_list, split_members
 from rafthttp.http.cluster_url import (
     Location,
     is_cluster_url,
@@ -101,6 +101,17 @@ def names_cluster(text: str) -> bool:
     return False
 
 
+def read_app(url: str, *, is_needed: bool) -> str:
+    """Return the `APP` of a URL that `read_targets` has accepted, or an empty text."""
+    try:
+        return parse_location(url).app if names_cluster(url) else ""
+    except ConfigError as error:  # no adapter takes this URL, and other commands ignore its path
+        if not is_needed:
+            return ""
+        text = f"it is unclear which application the URL means, and nothing was done: {error}"
+        raise CommandFailedError(text, ExitCode.USAGE) from None
+
+
 def _parse_targets(text: str, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:
     """Read the text as the adapters do, and leniently if they would refuse it."""
     try:
@@ -117,6 +128,12 @@ def _parse_targets(text: str, tls: TLSFiles | None, path: str | None) -> list[Me
         if lenient.has_further_members:
             _warn_of_first_member(targets[0])
     warn_of_ignored_encryption(text, has_tls=targets[0].tls is not None)
+    if path is None and targets[0].path.endswith("/raft/raft") and targets[0].url.path:
+        note(
+            "rafthttp: warning: the URL's path is a prefix, to which this command adds /raft. If"
+            " members connect to the path that you gave, remove /raft from the URL. Otherwise add"
+            " --path /raft"
+        )
     return targets
 
 
@@ -170,7 +187,7 @@ def _read_location(text: str) -> Location:
     location = parse_location(text)
     if location.members:
         return location
-    members = split_list(os.environ.get("RAFTHTTP_MEMBERS", ""), "RAFTHTTP_MEMBERS")
+    members = split_members(os.environ.get("RAFTHTTP_MEMBERS", ""), "RAFTHTTP_MEMBERS")
     if not members:
         raise ConfigError("it names no member, and RAFTHTTP_MEMBERS is not set")
     return location._replace(members=members)

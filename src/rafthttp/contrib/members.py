@@ -24,7 +24,7 @@ from rafthttp.host.guesses.runners import has_reached_member, is_test_process
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.role import ProcessRole, given_role
-from rafthttp.http.address_lists import parse_addresses, split_list
+from rafthttp.http.address_lists import parse_addresses, split_members
 from rafthttp.interpreter.generations import generation
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.member import web_server
@@ -87,7 +87,7 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     if is_host:
         return _node_of_environment(path or "/raft")
     if members:
-        return _for_list(split_list(str(members), "RAFTHTTP_MEMBERS"), ())
+        return _for_list(split_members(str(members), "RAFTHTTP_MEMBERS"), ())
     raise ConfigError(DURING_START_UP if is_django_starting() else _NO_MEMBERS)
 
 

@@ -24,6 +24,8 @@ MEMBERS_MAX: Final = 64
 
 
 _PORTS: Final = {"http": 80, "https": 443}
+_CLUSTER_SCHEME: Final = re.compile(r"^rafthttp://", re.IGNORECASE)
+_TLS_OPTION: Final = "?tls=true"
 
 
 class Url(NamedTuple):
@@ -70,6 +72,31 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
         shown = without_secrets(repr(texts))
         raise ConfigError(f"{name}: {shown:.100} has only empty entries; is a variable not set?")
     return mark_password_pieces(entries, ",".join(items))
+
+
+@hides_variables
+def split_members(texts: str | Iterable[str], name: str) -> list[str]:
+    """Return the entries of a list of members, which may be the URL that `rafthttp member` prints.
+
+    With `?tls=true`, each entry begins with `https://`. Any other option stays in its entry.
+
+    Raises:
+        ConfigError: As for `split_list`.
+    """
+    entries = split_list(texts, name)
+    if not any(map(_CLUSTER_SCHEME.match, entries)):
+        return entries
+    scheme = "https://" if entries[-1].endswith(_TLS_OPTION) else ""
+    return [_with_scheme(entry, scheme) for entry in entries]
+
+
+@hides_variables
+def _with_scheme(entry: str, scheme: str) -> str:
+    address = _CLUSTER_SCHEME.sub("", entry)
+    if scheme:
+        address = address.removesuffix(_TLS_OPTION)
+    text = address if "://" in address else scheme + address
+    return Secret(text) if isinstance(entry, Secret) else text
 
 
 def _uncommented(line: str, name: str) -> str:
@@ -124,7 +151,7 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
         ConfigError: An entry is malformed, or has more than an address; the message quotes it.
     """
     addresses = []
-    for entry in split_list(texts, name):
+    for entry in split_members(texts, name):
         if named := re.fullmatch(r"[\w.-]+=(.+)", entry):
             if isinstance(entry, Secret) or SECRET_NAME.search(entry):
                 raise ConfigError(f"{name}: {quoted(entry)} is not HOST:PORT; remove it")
@@ -154,7 +181,7 @@ def names_tls(texts: str | Iterable[str], name: str) -> bool:
     Raises:
         ConfigError: An entry is malformed, or another one begins with `http://`.
     """
-    example = {url.scheme: quoted(str(url)) for url in parse_urls(texts, name)}
+    example = {url.scheme: quoted(str(url)) for url in parse_urls(split_members(texts, name), name)}
     if "http" in example and "https" in example:
         raise ConfigError(
             f"{name} has both {example['http']} and {example['https']}; use TLS for all, or none"

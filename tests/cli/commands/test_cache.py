@@ -2,17 +2,20 @@
 
 import json
 import pickle
+import random
 import sys
 from asyncio import to_thread
-from base64 import b64decode
+from base64 import b64decode, urlsafe_b64encode
+from itertools import chain, repeat
 from unittest.mock import Mock
 
 import pytest
 from anyio.from_thread import start_blocking_portal
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.contrib.sessions.backends import cache as session_engine
-from flask import Flask
+from flask import Flask, session
 from flask_caching import Cache as FlaskCache
+from flask_session import Session
 
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import FIRST_WITH_CONVERTERS, build
@@ -177,6 +180,22 @@ def test_a_key_of_flask_is_found_by_its_name(site):
     site.run("delete", "sessions", "c00kie")
     assert cache.get("menu") is None
     assert sessions.get("session:c00kie") is None
+
+
+@pytest.mark.slow
+def test_a_key_after_another_prefix_of_flask_is_read_by_its_name_but_not_deleted(site):
+    app = Flask(__name__)
+    app.config.update(
+        SECRET_KEY="secret",
+        CACHE_TYPE="rafthttp.contrib.flask_caching.Cache",
+        CACHE_KEY_PREFIX="shop_",
+        CACHE_REDIS_URL=site.url,
+        CACHE_OPTIONS={"key_file": site.key_file},
+    )
+    FlaskCache(app).set_many({"menu": 1, "submenu": 2, "user:cart": 3})
+    assert site.run("get", "cachelib", "menu")[1].split() == ["key", "shop_menu"]
+    assert "end with it: 'shop_user:cart'" in site.fail("get", "cachelib", "cart")
+    assert site.fail("delete", "cachelib", "menu").endswith("whole key: 'shop_menu' in cachelib")
 
 
 @pytest.mark.slow
@@ -442,3 +461,52 @@ def test_a_member_of_release_0_10_serves_whole_namespaces(tmp_path, capsys, monk
         assert run("clear", "django", "--yes", code=1) == ""
         assert run("clear", "django/other", "--yes", code=1, path="/staging") == ""
         assert run("clear", "django/other", "--yes") == "Deleted keys of django/other: 1\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("params", "options"),
+    [({}, {}), ({"KEY_PREFIX": "shop:eu", "VERSION": 7}, {}), ({}, {"NAMESPACE": "site"})],
+)
+def test_a_lock_of_django_is_listed_and_released_by_its_name(site, capsysbinary, params, options):
+    cache = site.django(options, **params)
+    locks = [cache.lock("import", timeout=600), cache.lock("daily:import", timeout=600)]
+    assert all(lock.acquire() for lock in locks)
+    assert cli.run(["lock", *site.words("list", "imp", "--json")[1:]]) == 0
+    assert json.loads(capsysbinary.readouterr().out)["name"] == locks[0].name
+    assert cli.run(["lock", *site.words("release", "import", "--yes", "--force")[1:]]) == 0
+    assert [lock.locked() for lock in locks] == [False, True]
+    locks[1].release()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:The 'use_signer' option:DeprecationWarning")
+@pytest.mark.parametrize("namespace", ["sessions", "shop/sessions"])
+@pytest.mark.parametrize("prefix", ["session:", "shop_", "shop:1:", ""])
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_a_cookie_of_flask_ends_only_its_own_session(site, namespace, prefix, is_signed):
+    app = Flask("shop")
+    app.secret_key = "k" * 32
+    app.config.update(
+        SESSION_TYPE="cachelib",
+        SESSION_CACHELIB=cachelib.Cache(
+            app.secret_key, members=site.url, namespace=namespace, key_file=site.key_file
+        ),
+        SESSION_KEY_PREFIX=prefix,
+        SESSION_USE_SIGNER=is_signed,
+    )
+    Session(app)
+    rng = random.Random(f"{namespace} {prefix}")
+    ids = [start + urlsafe_b64encode(rng.randbytes(30)).decode() for start in ("", "-h", "--")]
+    app.session_interface._generate_sid = Mock(side_effect=chain(ids, repeat("unused")))
+    app.add_url_rule("/login", "login", lambda: session.setdefault("user", "ada"))
+    app.add_url_rule("/who", "who", lambda: session.get("user", "nobody"))
+    browsers = [app.test_client() for _ in ids]
+    for browser in browsers:
+        browser.get("/login")
+    for count, browser in enumerate(browsers, 1):
+        cookie = browser.get_cookie("session").value
+        assert site.run("keys", namespace, cookie) == [prefix + ids[count - 1]]
+        site.run("delete", namespace, cookie)
+        users = [other.get("/who").text for other in browsers]
+        assert users == ["nobody"] * count + ["ada"] * (len(ids) - count)

@@ -4,6 +4,7 @@ import asyncio
 import json
 import logging
 import math
+import random
 import re
 from contextlib import asynccontextmanager
 
@@ -275,3 +276,42 @@ async def test_a_release_is_refused_until_its_version_is_active(tmp_path, capsys
         (line,) = await operator.run("release", "a", "--yes", code=1)
         assert "not all members know it yet. Nothing was done" in line
         assert (await operator.run("list"))[1].endswith(" 0 -")
+
+
+async def test_each_listed_name_releases_its_own_lock(tmp_path, capsys):
+    rng = random.Random(1)
+    pieces = ["-", "a", "\xa0", "\n", "\x1b", "\u202e", "é", "/", ":", "'"]
+    names = {"".join(rng.choices(pieces, k=5)) for _ in range(12)} | {"\xa0" * 500}
+    async with operating(tmp_path, capsys) as operator:
+        fences = [await operator.claim(name) for name in sorted(names)]
+        rows = (await operator.run("list"))[1:]
+        for count, row in enumerate(rows, 1):
+            shown = row.split()[0]
+            assert (await operator.run("list", shown))[1].split()[0] == shown
+            await operator.run("release", shown, "--yes")
+            assert operator.revoked() == fences[:count]
+        assert len(rows) == len(names)
+
+
+async def test_an_exact_name_wins_and_an_unclear_one_releases_nothing(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as operator:
+        unclear = {
+            "two": ["django/other/:1:two", "django/other/:2:two"],
+            "foreign": ["django/other@shop/:1:foreign"],
+            "cart": ["site/other/user:2:cart"],
+            "5": ["shop/sessions/session:5"],
+            r"a\n\t": ["a\n\t", "a\\n\t"],
+        }
+        for name, locks in unclear.items():
+            for lock in locks:
+                await operator.claim(lock)
+            (line,) = await operator.run("release", name, "--yes", code=1)
+            assert all(repr(lock) in line for lock in locks)
+        assert operator.revoked() == []
+
+        exact = []
+        for name, other in (("import", "django/other/:1:import"), (r"b\n", "b\n")):
+            await operator.claim(other)
+            exact.append(await operator.claim(name))
+            await operator.run("release", name, "--yes")
+        assert operator.revoked() == exact

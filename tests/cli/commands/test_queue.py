@@ -253,3 +253,19 @@ async def test_the_list_has_all_pages_and_nothing_is_done_without_a_quorum(tmp_p
         await nodes.stop(1)
         await nodes.stop(2)
         assert len(await operator.run("queue", "list", "--timeout=0.5", code=3)) == 1
+
+
+@pytest.mark.slow
+async def test_a_listed_name_means_its_queue_unless_another_has_exactly_that_name(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        names = ["-mail", "a\xa0b", "b\n", r"b\n", "c\n\t", "c\\n\t"]
+        for name in names:
+            await operator.node._ask(calls.put(name, b"body"))
+        assert len(await operator.run("queue", "list", r"a\xa0")) == 2
+        assert "body" in (await operator.run("queue", "show", r"a\xa0b"))[1]
+        for text in ("-mail", r"a\xa0b", r"b\n"):
+            await operator.run("queue", "purge", text, "--yes")
+        (line,) = await operator.run("queue", "purge", r"c\n\t", code=1)
+        assert all(repr(name) in line for name in names[-2:])
+        queues = map(json.loads, await operator.run("queue", "list", "--json"))
+        assert {queue["name"] for queue in queues if queue["waiting"]} == {"b\n", *names[-2:]}

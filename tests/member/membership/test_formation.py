@@ -99,6 +99,11 @@ def test_a_member_that_is_not_listed_counts_too() -> None:
         (N1, answers(N2, replace(N3, id=N2.id)), "two listed servers have the id n2"),
         (N1, answers(N2) | {N3.address: N2}, "10.0.0.3:8101 leads to server n2"),
         (N1, answers(N2, replace(N3, members=ADDRESSES[:2])), "another list of members"),
+        (
+            replace(N1, members=(N1.address, "web:1")),
+            {"web:1": replace(N2, address="web:1", members=(N1.address, "Web:1"))},
+            "write each name in the same letter case",
+        ),
         (N1, answers(N2, replace(N3, stage=Stage.STARTING)), "belongs to a cluster already"),
     ],
 )

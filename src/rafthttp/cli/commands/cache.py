@@ -12,21 +12,20 @@ from difflib import get_close_matches
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from rafthttp import Client, ConfigError, RaftError, VersionError
+from rafthttp import Client, RaftError, VersionError
 from rafthttp.cli.asking import add_member_options
 from rafthttp.cli.clients import open_client
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out, out_bytes, out_lines
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import names_cluster
+from rafthttp.cli.targets import read_app
 from rafthttp.contrib.signing import HASHED, is_signed, storable
-from rafthttp.contrib.stored_names import KeyNames, find_namespaces, search_keys
+from rafthttp.contrib.stored_names import KeyNames, find_namespaces, find_shown, search_keys
 from rafthttp.features.cache import records
 from rafthttp.features.cache.arguments import checked_name, decode_value
 from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cache.scans import Scanner, compile_pattern
 from rafthttp.features.queues.bodies.masking import text_of
 from rafthttp.features.text import duration_text, size_text
-from rafthttp.http.cluster_url import parse_location
 from rafthttp.raft.errors import one_line
 
 _HINT: Final = "rafthttp cache keys"
@@ -69,7 +68,7 @@ class _Selection:
         self.name = checked_name(options.namespace)
         self.counts: dict[str, int | None] = {self.name: None}
         self.is_old_member = False
-        app = _read_app(options.url, is_needed=deletes)
+        app = read_app(options.url, is_needed=deletes)
         try:
             known = self.run(CacheRequests(self.name).census())
         except VersionError:
@@ -126,21 +125,10 @@ class _Selection:
             raise CommandFailedError(f"there is no key {name!r:.200} in {self.name}. {hint}")
         if is_guess and self._deletes:
             raise CommandFailedError(
-                f"{name!r:.200} may be only the end of a name, as after a KEY_FUNCTION, and nothing"
-                f" was done. If you mean this one, give its whole key: {found[0]}"
+                f"{name!r:.200} may be only the end of a name, as after a KEY_FUNCTION or a prefix,"
+                f" and nothing was done. If you mean this one, give its whole key: {found[0]}"
             )
         return found[0]
-
-
-def _read_app(url: str, *, is_needed: bool) -> str:
-    """Return the `APP` of a URL that `open_client` has accepted, or an empty text."""
-    try:
-        return parse_location(url).app if names_cluster(url) else ""
-    except ConfigError as error:  # no adapter takes this URL, and other commands ignore its path
-        if not is_needed:
-            return ""
-        text = f"it is unclear which application the URL means, and nothing was done: {error}"
-        raise CommandFailedError(text, ExitCode.USAGE) from None
 
 
 def _check_qualified(namespaces: Iterable[str], app: str) -> None:
@@ -162,6 +150,8 @@ def _choose_namespaces(name: str, app: str, known: dict[str, int]) -> list[str]:
         )
     if meanings:
         return meanings[0]
+    if len(shown := find_shown(name, known)) == 1:
+        return shown
     alike = [namespace for namespace in known if name.casefold() in namespace.casefold()]
     likeliest_first = dict.fromkeys([*alike, *get_close_matches(name, known), *sorted(known)])
     hint = f"These exist: {_list_some([*likeliest_first])}" if known else "The cache is empty"
@@ -178,13 +168,14 @@ def keys_options(parser: Parser) -> None:
     """Add the options."""
     _add_namespace(parser)
     text = "only the keys whose name or whole text matches, such as 'user:*'; as in Redis"
-    parser.argument("pattern", "PATTERN", text, required=False)
+    parser.name_argument("pattern", "PATTERN", text, required=False)
     parser.switch("--json", "print a line of JSON for each key")
 
 
 def keys(options: Namespace) -> None:
     """Print each whole key on a line, as the pages arrive."""
-    matches = compile_pattern("*" if options.pattern is None else options.pattern).fullmatch
+    pattern = "*" if options.pattern is None else options.pattern
+    matches = compile_pattern(pattern).fullmatch
     count = 0
     with open_client(options, _HINT) as client:
         selection = _Selection(client, options)
@@ -192,7 +183,13 @@ def keys(options: Namespace) -> None:
             names = KeyNames(namespace)
             with closing(selection.scan(namespace)) as pages:
                 for page in pages:
-                    found = [key for key in page if any(map(matches, names.spellings(key)))]
+                    found = [
+                        key
+                        for key in page
+                        if any(map(matches, names.spellings(key)))
+                        or names.has_cookie(key, pattern)
+                        or pattern in map(one_line, names.spellings(key))
+                    ]
                     count += len(found)
                     if options.json:
                         found = [json.dumps(_identify(namespace, key, names)) for key in found]
@@ -311,11 +308,11 @@ def _add_namespace(parser: Parser) -> None:
         "as `rafthttp status` shows it, such as django/pages. For all of a Django cache: django,"
         " django:KEY_PREFIX, or its NAMESPACE"
     )
-    parser.argument("namespace", "NAMESPACE", text)
+    parser.name_argument("namespace", "NAMESPACE", text)
     add_member_options(parser)
 
 
 def _add_key(parser: Parser) -> None:
     _add_namespace(parser)
     text = "its name in your application, a session's cookie, or the whole key as `keys` shows it"
-    parser.argument("key", "KEY", text)
+    parser.name_argument("key", "KEY", text)

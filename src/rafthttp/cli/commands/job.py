@@ -24,7 +24,7 @@ _POLL_SECONDS: Final = 0.1
 
 def run_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("name", "JOB", "its name, as `rafthttp status` shows it")
+    parser.name_argument("name", "JOB", "its name, as `rafthttp status` shows it")
     parser.switch("--wait", "wait for the end of the run, and fail unless it succeeds")
     add_member_options(parser)
 

@@ -15,8 +15,12 @@ from rafthttp.cli.clients import open_client
 from rafthttp.cli.options import number
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.targets import read_app
+from rafthttp.contrib.stored_names import lock_spellings, search_locks
+from rafthttp.features.locks.claims import NAME_LENGTH_MAX, check_name
 from rafthttp.features.locks.holders import LISTED_MAX, ListCall, ListedLock, RevokeCall
 from rafthttp.features.text import duration_text, table, time_text
+from rafthttp.raft.errors import one_line
 
 _COLUMNS: Final = ("lock", "holder", "fence", "since", "ttl", "waiters", "note")
 _HINT: Final = "rafthttp lock list"
@@ -38,7 +42,7 @@ _EFFECTS: Final = {
 
 def list_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("prefix", "PREFIX", "only the locks whose names begin so", required=False)
+    parser.name_argument("prefix", "PREFIX", "only the locks whose names begin so", required=False)
     parser.switch("--all", "also show the locks of jobs, and the leases of queues' consumers")
     parser.switch("--json", "print a line of JSON for each lock")
     add_member_options(parser)
@@ -48,6 +52,8 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
     """Read the locks by name, page by page."""
     with open_client(options, _HINT) as client:
         found = [*_read_locks(client, options.prefix or "")]
+        if options.prefix and not found:
+            found = [lock for lock in _read_locks(client) if _begins_with(lock, options.prefix)]
     locks = [lock for lock in found if options.all or lock.kind not in _HIDDEN_KINDS]
     if options.json:
         for lock in locks:
@@ -60,7 +66,13 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
         out(f"--all shows {hidden_count:,} more, of jobs and consumers")
 
 
-def _read_locks(client: Client, prefix: str) -> Iterator[ListedLock]:
+def _begins_with(lock: ListedLock, prefix: str) -> bool:
+    return any(one_line(name).startswith(one_line(prefix)) for name in lock_spellings(lock.name))
+
+
+def _read_locks(client: Client, prefix: str = "") -> Iterator[ListedLock]:
+    if len(prefix) > NAME_LENGTH_MAX:  # escapes make a name longer
+        return
     after = None
     while page := client.internals.ask(ListCall(prefix, after, LISTED_MAX)):
         yield from page
@@ -78,7 +90,8 @@ def _row(lock: ListedLock) -> tuple[object, ...]:
 
 def release_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("name", "LOCK", "its whole name, as `rafthttp lock list` shows it")
+    text = "its name as `rafthttp lock list` shows it, or as in Django's `cache.lock`"
+    parser.name_argument("name", "LOCK", text)
     parser.option("--fence", "N", "release it only if its holder still has this fence", number)
     parser.switch("--yes", "do it; without this, only say what would happen")
     text = "free it at once, which can give it two holders; an infinite ttl needs this"
@@ -90,7 +103,7 @@ def release_options(parser: Parser) -> None:
 def release(options: Namespace) -> None:
     """Let the cluster refuse the renewals of the holder that was read, and of no later one."""
     with open_client(options, _HINT) as client:
-        lock = _read_lock(client, options.name)
+        lock = _find_lock(client, options.name, options.url)
         _check_releasable(lock, options.fence)
         _check_confirmed(lock, options)
         if options.force:
@@ -107,11 +120,22 @@ def release(options: Namespace) -> None:
         out(f"It loses the lock within about {duration_text(free_within)}, which is the ttl")
 
 
-def _read_lock(client: Client, name: str) -> ListedLock:
-    for lock in client.internals.ask(ListCall(name, None, 1)):
-        if lock.name == name:
-            return lock
-    raise CommandFailedError(f"nobody holds the lock {name!r}. See `{_HINT}`")
+def _find_lock(client: Client, name: str, url: str) -> ListedLock:
+    """Return the lock with exactly this name, or else the only one that the name can mean."""
+    first = next(_read_locks(client, name), None)
+    if first is not None and first.name == name:
+        return first
+    locks = {lock.name: lock for lock in _read_locks(client)}
+    search = search_locks(locks, name, read_app(url, is_needed=False))
+    if not search.named:
+        check_name(name)
+        raise CommandFailedError(f"nobody holds the lock {name!r}. See `{_HINT}`")
+    if len(search.named) > 1 or search.guessed:
+        raise CommandFailedError(
+            f"no lock has exactly the name {name!r}, and nothing was done. Give the whole name of"
+            f" the one that you mean: {', '.join(map(repr, search.named))}"
+        )
+    return locks[search.named[0]]
 
 
 def _check_releasable(lock: ListedLock, fence: int | None) -> None:

@@ -6,6 +6,8 @@ import os
 import signal
 from argparse import Namespace
 from functools import partial
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 from ipaddress import ip_network
 from typing import Any
 
@@ -53,6 +55,7 @@ def member_options(parser: Parser) -> None:
 def member(options: Namespace) -> int:
     """Run until the command has ended, and return its exit code."""
     if options.target is not None:
+        _refuse_list(options)
         _refuse_what_needs_unix(options)
         refuse_node_flags(options)
         return _run_member(options)
@@ -72,6 +75,19 @@ def member(options: Namespace) -> int:
         if not as_json:
             raise
         return log_failure_as_json(error, log_id, "rafthttp.workers")
+
+
+def _refuse_list(options: Namespace) -> None:
+    """Answer `member list`, which etcd has, unless the application has a module of that name."""
+    if options.target != "list:node":
+        return
+    directory = os.path.abspath(options.chdir or os.curdir)
+    if PathFinder.find_spec("list", [directory]) is None and find_spec("list") is None:
+        raise CommandFailedError(
+            "`rafthttp status` lists the members. `rafthttp member` runs one, and there is no"
+            f" module list in {directory} or on Python's path",
+            ExitCode.USAGE,
+        )
 
 
 def _refuse_what_needs_unix(options: Namespace) -> None:

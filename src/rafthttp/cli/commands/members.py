@@ -18,6 +18,9 @@ from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_only_target
 from rafthttp.http import Administrator
+from rafthttp.http.address_lists import parse_urls
+from rafthttp.http.cluster_url import parse_location
+from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
 
 _FORCE_HELP: Final = "also while copies of the state differ; acknowledged writes may be lost"
@@ -32,10 +35,46 @@ def transfer_options(parser: Parser) -> None:
 
 def transfer(options: Namespace) -> None:
     """Ask a member, which knows the leader."""
-    leader = administer(
-        options, lambda admin, member: admin.transfer(member, options.to, options.timeout)
-    )
-    out(f"{leader} leads")
+
+    async def request(admin: Administrator, member: str) -> str:
+        successor = options.to
+        if successor is not None and _read_addresses(successor):
+            successor = _find_id(await admin.overview(member, options.timeout), successor)
+        return await admin.transfer(member, successor, options.timeout)
+
+    out(f"{administer(options, request)} leads")
+
+
+def _read_addresses(text: str) -> set[str]:
+    """Return the addresses in an address or a URL, in lower case; none for another text."""
+    try:
+        return {url.address.lower() for url in parse_urls(parse_location(text).members, "ID")}
+    except ConfigError:
+        return set()
+
+
+def _find_id(overview: dict[str, Any], text: str) -> str:
+    """Return the id of the member with this id, or else with this address or URL; or else the text.
+
+    Raises:
+        CommandFailedError: The text may mean several members.
+    """
+    servers = overview["servers"]
+    if any(server["id"] == text for server in servers):
+        return text
+    addresses = _read_addresses(text)
+    # A member that has moved keeps its first address as its id.
+    found = {
+        server["id"]: server["address"]
+        for server in servers
+        if addresses & {server["id"].lower(), server["address"].lower()}
+    }
+    if len(found) > 1 or (found and len(addresses) > 1):
+        listed = ", ".join(f"{server_id} (at {address})" for server_id, address in found.items())
+        raise CommandFailedError(
+            f"that names more than one server, and nothing was done. Give one id: {listed}"
+        )
+    return next(iter(found), text)
 
 
 def leave_options(parser: Parser) -> None:
@@ -59,7 +98,8 @@ def leave(options: Namespace) -> None:
 
 def remove_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("id", "ID", "the member to remove. For one that runs, use `rafthttp leave`")
+    text = "the id or address of the member to remove. For one that runs, use `rafthttp leave`"
+    parser.name_argument("id", "ID", text)
     parser.switch("--force", _FORCE_HELP)
     add_member_options(parser)
 
@@ -67,13 +107,14 @@ def remove_options(parser: Parser) -> None:
 def remove(options: Namespace) -> None:
     """Ask a member, which knows the leader."""
 
-    async def request(admin: Administrator, member: str) -> None:
+    async def request(admin: Administrator, member: str) -> str:
         overview = await admin.overview(member, options.timeout)
-        _check_removal(overview, options.id, force=options.force)
-        await admin.remove(member, options.id, options.timeout, force=options.force)
+        server_id = _find_id(overview, options.id)
+        _check_removal(overview, server_id, force=options.force)
+        await admin.remove(member, server_id, options.timeout, force=options.force)
+        return server_id
 
-    administer(options, request)
-    out(f"{options.id} is not a member of the cluster any more")
+    out(f"{administer(options, request)} is not a member of the cluster any more")
 
 
 def _check_removal(overview: dict[str, Any], server_id: str, *, force: bool = False) -> None:
@@ -126,12 +167,14 @@ def repair_options(parser: Parser) -> None:
 
 def repair(options: Namespace) -> None:
     """Ask the member itself."""
-    source = unquoted(vars(options)["from"])
-    name, backup = administer(
-        options,
-        lambda admin, member: admin.repair(member, source, options.timeout),
-        read_only_target(options, "repair"),
-    )
+
+    async def request(admin: Administrator, member: str) -> tuple[str, str, str]:
+        source = unquoted(vars(options)["from"])
+        if _read_addresses(source):
+            source = _find_id(await admin.overview(member, options.timeout), source)
+        return source, *await admin.repair(member, source, options.timeout)
+
+    source, name, backup = administer(options, request, read_only_target(options, "repair"))
     if name == source:
         out(f"{name} uses its own state again, which is also the backup {backup} on its host")
         return

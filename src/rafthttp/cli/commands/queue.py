@@ -17,6 +17,7 @@ from rafthttp.cli.clients import open_client
 from rafthttp.cli.options import number, number_between, size_bytes
 from rafthttp.cli.output import CommandFailedError, note, out, out_bytes
 from rafthttp.cli.parser import Parser
+from rafthttp.contrib.stored_names import find_shown
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.bodies.formats import describe_message
 from rafthttp.features.queues.bodies.masking import text_of
@@ -29,6 +30,7 @@ from rafthttp.features.queues.records import (
 )
 from rafthttp.features.queues.terminal import queue_table
 from rafthttp.features.text import duration_text, size_text, table
+from rafthttp.raft.errors import one_line
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _HINT: Final = "rafthttp queue list"
@@ -40,7 +42,7 @@ _CUT_OFF: Final = (
 
 def list_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("prefix", "PREFIX", "only the queues whose names begin so", required=False)
+    parser.name_argument("prefix", "PREFIX", "only the queues whose names begin so", required=False)
     parser.switch("--json", "print a line of JSON for each queue")
     add_member_options(parser)
 
@@ -48,7 +50,7 @@ def list_options(parser: Parser) -> None:
 def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command by its name
     """Read the queues by name, page by page."""
     with open_client(options, _HINT) as client:
-        queues = [asdict(queue) for queue in _read_queues(client, options.prefix or "")]
+        queues = [asdict(queue) for queue in _find_queues(client, options.prefix or "")]
     lacks_consumer = any(queue["waiting"] and not queue["consumers"] for queue in queues)
     is_deploying = lacks_consumer and not options.json and _is_deploying(options)
     nothing = "There is no such queue" if options.prefix else "There are no queues"
@@ -64,6 +66,15 @@ def _is_deploying(options: Namespace) -> bool:
     except CommandFailedError:
         return False
     return "paused_since" in overview or "draining_since" in overview
+
+
+def _find_queues(client: Client, prefix: str) -> Iterable[Figures]:
+    """Return the queues whose names begin so, or else those that the list shows so."""
+    if "\\" not in prefix:
+        return _read_queues(client, prefix)
+    queues = [*_read_queues(client)]
+    exact = [queue for queue in queues if queue.name.startswith(prefix)]
+    return exact or [queue for queue in queues if one_line(queue.name).startswith(prefix)]
 
 
 def _read_queues(client: Client, prefix: str = "") -> Iterator[Figures]:
@@ -87,7 +98,7 @@ def show_options(parser: Parser) -> None:
 def show(options: Namespace) -> None:
     """Print messages with their tasks, arguments and errors. No consumer notices it."""
     with open_client(options, _HINT) as client:
-        _check_exists(client, options.queue)
+        options.queue = _find_name(client, options.queue)
         if options.message is None:
             found = [*_read_first_messages(client, options)]
         else:
@@ -162,7 +173,7 @@ def revive_options(parser: Parser) -> None:
 def revive(options: Namespace) -> None:
     """Put dead letters back into their queue."""
     with open_client(options, _HINT) as client:
-        _check_exists(client, options.queue)
+        options.queue = _find_name(client, options.queue)
         count = client.internals.ask(calls.revive(options.queue, options.message))
     out(f"Revived dead letters of {options.queue}: {count:,}")
     if count < len(set(options.message or ())):
@@ -173,12 +184,13 @@ def purge_options(parser: Parser) -> None:
     """Add the options."""
     _add_queue(parser)
     parser.switch("--dead", "remove the dead letters instead")
+    parser.switch("--yes", "has no effect: this command asks for no confirmation")
 
 
 def purge(options: Namespace) -> None:
     """Remove messages for good. Those that consumers hold stay."""
     with open_client(options, _HINT) as client:
-        _check_exists(client, options.queue)
+        options.queue = _find_name(client, options.queue)
         count = client.internals.ask(calls.purge(options.queue, dead=options.dead))
     out(f"Removed {_kind(options)} of {options.queue}: {count:,}")
 
@@ -186,13 +198,15 @@ def purge(options: Namespace) -> None:
 def limit_options(parser: Parser) -> None:
     """Add the options."""
     parser.argument("size", "SIZE", "such as 128MiB; 0 is the default limit", size_bytes)
-    parser.argument("queue", "QUEUE", "without it, all queues together", required=False)
+    parser.name_argument("queue", "QUEUE", "without it, all queues together", required=False)
     add_member_options(parser)
 
 
 def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
     with open_client(options, _HINT) as client:
+        if options.queue:
+            options.queue = _stored_name(client, options.queue)
         if options.queue and not client.internals.ask(calls.read_stats(options.queue)):
             out(f"There is no queue {options.queue} yet. If the name is wrong, set its limit to 0")
         queues = [] if options.queue else [*_read_queues(client)]
@@ -220,7 +234,22 @@ def _note_lower_total(queue_limit: int, total_limit: int | None) -> None:
         out(f"The limit of all queues together is lower, and applies first: {size}. {remedy}")
 
 
-def _check_exists(client: Client, name: str) -> None:
+def _stored_name(client: Client, text: str) -> str:
+    """Return the name that the list shows as this text, with escapes; or else the text."""
+    if "\\" not in text:
+        return text
+    names = find_shown(text, (queue.name for queue in _read_queues(client)))
+    if len(names) > 1:
+        raise CommandFailedError(
+            f"no queue has exactly the name {text!r}, and nothing was done. Give the exact name of"
+            f" the one that you mean: {', '.join(map(repr, names))}"
+        )
+    return names[0] if names else text
+
+
+def _find_name(client: Client, text: str) -> str:
+    """Return the name of the queue that a text means, which must exist."""
+    name = _stored_name(client, text)
     if not client.internals.ask(calls.read_stats(name)):
         known = [one.name for one in client.internals.ask(calls.read_stats())]
         like = [one for one in known if one.endswith(f"/{name}")] or get_close_matches(name, known)
@@ -228,10 +257,11 @@ def _check_exists(client: Client, name: str) -> None:
             f"Did you mean {like[0]!r}?" if like else "An empty one without consumers is not kept"
         )
         raise CommandFailedError(f"there is no queue {name!r}. {hint}")
+    return name
 
 
 def _add_queue(parser: Parser) -> None:
-    parser.argument("queue", "QUEUE", "its whole name, as `rafthttp queue list` shows it")
+    parser.name_argument("queue", "QUEUE", "its whole name, as `rafthttp queue list` shows it")
     add_member_options(parser)
 
 

@@ -45,7 +45,7 @@ _IF_MATCH: Final = ("--if-match", "ETAG", "only if the present value has this SH
 
 def get_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument(*_KEY)
+    parser.name_argument(*_KEY)
     text = "`stale` reads this member's own state, which may be outdated"
     parser.option(
         "--consistency", "|".join(Consistency), text, one_of(*Consistency), Consistency.LINEARIZABLE
@@ -65,7 +65,7 @@ def get(options: Namespace) -> None:
 
 def put_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument(*_KEY)
+    parser.name_argument(*_KEY)
     parser.argument("value", "VALUE", "by default it is read from stdin", required=False)
     parser.option("--file", "FILE", "read the value from a file", file_path)
     parser.option(
@@ -100,7 +100,7 @@ def put(options: Namespace) -> None:
 
 def delete_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument(*_KEY)
+    parser.name_argument(*_KEY)
     parser.option(*_IF_MATCH)
     add_client_options(parser)
 
@@ -119,7 +119,7 @@ def _write(options: Namespace, call: Callable[[KVClient], Awaitable[bool]]) -> N
 
 def watch_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("prefix", "PREFIX", "only keys that begin so", required=False)
+    parser.name_argument("prefix", "PREFIX", "only keys that begin so", required=False)
     parser.option("--after", "INDEX", "resume after this event", number)
     add_client_options(parser)
 

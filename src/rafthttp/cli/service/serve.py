@@ -29,7 +29,7 @@ from rafthttp.cli.output import (
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.http import Tokens
-from rafthttp.http.address_lists import split_list
+from rafthttp.http.address_lists import split_list, split_members
 from rafthttp.node.log_format import LogFormatter, log_to_stderr
 from rafthttp.system import HAS_UNIX_SIGNALS, needs_unix
 
@@ -99,7 +99,7 @@ def _checked(options: Namespace) -> ServeOptions:
     check_path(options.path, _SERVICE_PATHS, "the key-value API")
     listen, advertise = one_address(options.listen, "--listen"), options.advertise
     host, port = host_and_port(listen)
-    members = tuple(split_list(options.members or "", "--members"))
+    members = tuple(split_members(options.members or "", "--members"))
     token = None if options.token_file is None else Tokens.read(options.token_file)
     guarded = token is not None or bool(options.allow) or options.tls_ca is not None
     if options.insecure and guarded:

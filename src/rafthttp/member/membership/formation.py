@@ -237,9 +237,11 @@ def _find_obstacle(
     ids: set[ServerID] = set()
     for server in (introductions[address] for address in own.members):
         if server.members != own.members:
+            same_letters = set(map(str.lower, server.members)) == set(map(str.lower, own.members))
+            advice = "; write each name in the same letter case" if same_letters else ""
             return (
                 f"{server.address} was started with another list of members:"
-                f" {_join_names(server.members)}; here it is {_join_names(own.members)}"
+                f" {_join_names(server.members)}; here it is {_join_names(own.members)}{advice}"
             )
         if server.id in ids:
             return f"two listed servers have the id {server.id}; each needs its own"

@@ -107,6 +107,7 @@ nav:
           - how-to/operating/troubleshoot.md
           - how-to/operating/repair-a-copy.md
           - how-to/operating/recover.md
+          - how-to/operating/kubernetes-tls.md
           - how-to/operating/kubernetes-repair.md
   - Reference:
       - reference/glossary.md

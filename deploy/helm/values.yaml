@@ -15,6 +15,8 @@ envFrom: []
 
 # A Secret with the keys `secret` and `tokens`. By default it is named like the StatefulSet.
 existingSecret: ""
+# A Secret with the keys `tls.crt`, `tls.key` and `ca.crt`. Without it, nothing is encrypted.
+tlsSecret: ""
 
 storage:
   size: 10Gi
@@ -34,7 +36,8 @@ nodeSelector: {}
 tolerations: []
 
 # Give these two with --set, for one upgrade.
-# Lets it stop a member that the quorum needs, as each restart with one or two members does.
+# Lets it stop a member that the quorum needs, as each restart with one or two members does,
+# and turning TLS on or off.
 allowDowntime: false
 # Runs the pods with their volumes but without members, for a restore or a recovery.
 maintenance: false

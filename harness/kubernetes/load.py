@@ -35,15 +35,18 @@ class Load:
         cluster: where it runs.
         url: that of the installation.
         has_worker: whether it brings a worker, or relies on those of the chart.
+        tls_secret: the Secret with its certificate, if the members use TLS.
     """
 
-    def __init__(self, cluster: Cluster, url: str, *, has_worker: bool = True) -> None:
+    def __init__(
+        self, cluster: Cluster, url: str, *, has_worker: bool = True, tls_secret: str | None = None
+    ) -> None:
         self._cluster = cluster
         self._outages: list[tuple[float, float]] = []
         commands = {"sender": ["python", "send.py"]}
         if has_worker:
             commands["worker"] = WORKER_COMMAND
-        cluster.write("load.json", json.dumps(_pod(url, commands)))
+        cluster.write("load.json", json.dumps(_pod(url, commands, tls_secret)))
         cluster.run("kubectl apply -f load.json")
         self.wait_for_progress()
 
@@ -109,8 +112,14 @@ class Load:
         ]
 
 
-def _pod(url: str, commands: dict[str, list[str]]) -> dict[str, object]:
+def _pod(url: str, commands: dict[str, list[str]], tls_secret: str | None) -> dict[str, object]:
     variables = {"CELERY_BROKER_URL": url, "RAFTHTTP_CLIENT_KEY_FILE": "/key/client.key"}
+    secrets = {"key": "rafthttp-client"}
+    if tls_secret is not None:
+        secrets["tls"] = tls_secret
+        variables["RAFTHTTP_TLS_CERT"] = "/tls/tls.crt"
+        variables["RAFTHTTP_TLS_KEY"] = "/tls/tls.key"
+        variables["RAFTHTTP_TLS_CA"] = "/tls/ca.crt"
     containers = [
         {
             "name": name,
@@ -121,7 +130,7 @@ def _pod(url: str, commands: dict[str, list[str]]) -> dict[str, object]:
                 "allowPrivilegeEscalation": False,
                 "capabilities": {"drop": ["ALL"]},
             },
-            "volumeMounts": [{"name": "key", "mountPath": "/key"}],
+            "volumeMounts": [{"name": volume, "mountPath": f"/{volume}"} for volume in secrets],
         }
         for name, command in commands.items()
     ]
@@ -136,7 +145,8 @@ def _pod(url: str, commands: dict[str, list[str]]) -> dict[str, object]:
         },
         "containers": containers,
         "volumes": [
-            {"name": "key", "secret": {"secretName": "rafthttp-client", "defaultMode": 0o440}}
+            {"name": volume, "secret": {"secretName": secret, "defaultMode": 0o440}}
+            for volume, secret in secrets.items()
         ],
     }
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "load"}, "spec": spec}

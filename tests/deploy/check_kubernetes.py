@@ -30,6 +30,8 @@ from rafthttp.version import VERSION
 
 CHART = "docs/how-to/operating/kubernetes.md"
 CHART_REFERENCE = "docs/reference/chart.md"
+CHART_TLS = "docs/how-to/operating/kubernetes-tls.md"
+TLS = "docs/how-to/operating/tls.md"
 REPAIR = "docs/how-to/operating/kubernetes-repair.md"
 MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
@@ -152,6 +154,23 @@ def assert_booted_with_euros(cluster, members):
     for pod in members.names(3):
         assert ask_till(cluster, pod, "GET", "/boot") == "4.5"
     assert ask_till(cluster, "rafthttp-0", "POST", "/sales") == "sold"
+
+
+def store_certificate(cluster):
+    """Let the guide's authority sign a new certificate, store it, and return it."""
+    cluster.follow(block(CHART_TLS, "openssl req"))
+    return cluster.read("tls.crt").strip()
+
+
+def wait_until_served(cluster, members, certificate):
+    """Wait until each member shows a certificate to new connections."""
+    for pod in members.names(3):
+        address = (f"{pod}.rafthttp-members", 8101)
+        program = f"import ssl; print(ssl.get_server_certificate({address}))"
+        command = f'kubectl exec {pod} -- python3 -c "{program}"'
+        cluster.wait_until(
+            lambda command=command: cluster.run(command) == certificate, f"the renewal in {pod}"
+        )
 
 
 def test_the_load_notices_a_lost_task(start):
@@ -284,6 +303,47 @@ class TestChart:
         old_pods = members.uids()
         upgrade(cluster)
         assert not members.uids() & old_pods
+        load.assert_nothing_lost()
+
+    def test_install_with_tls_renew_it_and_turn_it_off_and_on(self, start):
+        cluster = start()
+        cluster.follow(block(TLS, "keyCertSign"))
+        first_certificate = store_certificate(cluster)
+        set_values(cluster, block(CHART_TLS, "tlsSecret:"))
+        set_values(cluster, block(CHART, "worker:"), backup={"enabled": True})
+        members = install(cluster)
+        load = start_load(cluster, has_worker=False, tls_secret="rafthttp-tls")
+        wait_until_served(cluster, members, first_certificate)
+
+        # Another authority signs the renewal, so no new connection works with an old file.
+        old_pods = members.uids()
+        cluster.run("rm -r ~/tls")
+        cluster.follow(block(TLS, "keyCertSign"))
+        wait_until_served(cluster, members, store_certificate(cluster))
+        members.wait_until_complete()
+        assert members.uids() == old_pods
+        follow(cluster, block(REPAIR, "backup-now"))
+        assert_shows("checksums  correct", cluster.run("rafthttp inspect backup.tar.gz"))
+        assert "not valid for 'rafthttp-5.rafthttp-members'" in refusal_of(
+            cluster, "--set members=7"
+        )
+
+        # The load and the worker keep running, and must connect to each new pod.
+        set_values(cluster, podAnnotations={"restarted": "1"})
+        upgrade(cluster)
+        assert not members.uids() & old_pods
+        load.wait_for_progress()
+
+        assert "Cannot turn TLS off without a stop" in refusal_of(cluster, "--set tlsSecret=")
+        switch = block(CHART_TLS, "helm upgrade")
+        with load.outage():
+            set_values(cluster, tlsSecret="")
+            follow(cluster, switch)
+            members.wait_until_complete()
+            assert fetch(cluster, "GET", "http://rafthttp:8101/raft/readyz") == "ok"
+            set_values(cluster, block(CHART_TLS, "tlsSecret:"))
+            follow(cluster, switch)
+        members.wait_until_complete()
         load.assert_nothing_lost()
 
     def test_ipv6(self, start):

@@ -7,7 +7,7 @@ from functools import cache
 
 import pytest
 
-from harness.pages import ROOT, blocks
+from harness.pages import ROOT, block, blocks
 from harness.processes.program import Program
 from rafthttp.version import VERSION
 from tools.helm import find_helm
@@ -15,6 +15,7 @@ from tools.helm import find_helm
 pytestmark = pytest.mark.slow
 
 GUIDE = "docs/how-to/operating/kubernetes.md"
+TLS_GUIDE = "docs/how-to/operating/kubernetes-tls.md"
 REPAIR = "docs/how-to/operating/kubernetes-repair.md"
 CHART = ROOT / "deploy/helm"
 IMAGE = "registry.example.com/rafthttp:1"
@@ -72,7 +73,7 @@ def read_manifest(path):
     return objects
 
 
-@pytest.mark.parametrize("values", [{}, OPTIONS | {"maintenance": True}])
+@pytest.mark.parametrize("values", [{}, OPTIONS | {"maintenance": True, "tlsSecret": "t"}])
 def test_helm_finds_no_fault(values):
     done = run_helm("lint", "--strict", values=json.dumps({"image": IMAGE} | values))
     assert done.returncode == 0, done.stdout + done.stderr
@@ -83,10 +84,11 @@ def test_the_chart_has_the_version_of_the_package():
     assert chart["version"] == chart["appVersion"] == VERSION
 
 
-def test_kubernetes_knows_every_field():
+@pytest.mark.parametrize("tls_secret", ["", "t"])
+def test_kubernetes_knows_every_field(tls_secret):
     from kubernetes_validate import validate
 
-    objects = render(**OPTIONS)
+    objects = render(tlsSecret=tls_secret, **OPTIONS)
     del objects["servicemonitor/rafthttp"]  # the Prometheus Operator defines this kind
     for one in objects.values():
         validate(one, "1.37", strict=True)
@@ -223,6 +225,78 @@ def test_the_chart_makes_no_secret_and_a_worker_gets_only_the_key_of_clients():
     assert list(secrets.values()) == [["1234"]] * 4
 
 
+def test_without_its_secret_nothing_has_tls():
+    # `test_a_plain_manifest_is_what_the_chart_renders` compares the members field by field.
+    objects = render(maintenance=True, **OPTIONS)
+    del objects["configmap/rafthttp-hooks"]  # the check must refuse to turn TLS off unasked
+    assert not re.findall("tls|TLS|https|probe.py", json.dumps(objects))
+
+
+def test_with_tls_each_pod_that_connects_has_the_files_and_gets_renewals():
+    pods = list_pod_templates(render(tlsSecret="1234", maintenance=True, **OPTIONS))
+    assert "tls" not in json.dumps(pods.pop("deployment/rafthttp-backups"))
+    assert len(pods) == 6
+    for pod in pods.values():
+        (secret,) = (one["secret"] for one in pod["spec"]["volumes"] if one["name"] == "tls")
+        assert secret["secretName"] == "1234"
+        assert secret["defaultMode"] == 0o440
+        assert pod["spec"]["securityContext"]["fsGroup"]
+        mount = {"name": "tls", "mountPath": "/tls", "readOnly": True}  # and no subPath
+        assert mount in pod["spec"]["containers"][0]["volumeMounts"]
+        keys = {f"/tls/{item['path']}": item["key"] for item in secret["items"]}
+        variables = read_variables(pod)
+        used = [keys[variables[f"RAFTHTTP_TLS_{name}"]] for name in ("CERT", "KEY", "CA")]
+        assert used == ["tls.crt", "tls.key", "ca.crt"]
+
+
+def test_with_tls_the_probes_run_the_charts_program_as_often_as_without():
+    objects = render(tlsSecret="t")
+    (member,) = list_pod_templates(objects)["statefulset/rafthttp"]["spec"]["containers"]
+    (plain,) = list_pod_templates(render())["statefulset/rafthttp"]["spec"]["containers"]
+    for kind in ("startup", "liveness", "readiness"):
+        probe = member[f"{kind}Probe"]
+        assert probe["exec"]["command"][-2:] == ["/probe/probe.py", kind]
+        for key in ("periodSeconds", "failureThreshold"):
+            assert probe.get(key) == plain[f"{kind}Probe"].get(key)
+    program = (CHART / "files/member/probe.py").read_text()
+    assert objects["configmap/rafthttp-probe"]["data"] == {"probe.py": program}
+
+
+def test_the_guides_certificate_has_the_names_that_members_and_prometheus_expect():
+    (certificate,) = parse(block(TLS_GUIDE, "kind: Certificate"))
+    (values,) = parse(block(TLS_GUIDE, "tlsSecret:"))
+    secret = certificate["spec"]["secretName"]
+    objects = render(members=5, **values, **OPTIONS)
+    members = read_variables(list_pod_templates(objects)["statefulset/rafthttp"])
+    hosts = members["RAFTHTTP_MEMBERS"].replace(":8101", "").split(",")
+    assert set(hosts) <= set(certificate["spec"]["dnsNames"])
+    (endpoint,) = objects["servicemonitor/rafthttp"]["spec"]["endpoints"]
+    assert endpoint["scheme"] == "https"
+    assert endpoint["tlsConfig"] == {
+        "serverName": hosts[0],
+        "ca": {"secret": {"name": secret, "key": "ca.crt"}},
+        "cert": {"secret": {"name": secret, "key": "tls.crt"}},
+        "keySecret": {"name": secret, "key": "tls.key"},
+    }
+
+
+def test_the_guide_gives_your_pods_what_the_charts_worker_has():
+    (example,) = parse(block(TLS_GUIDE, "volumeMounts:"))
+    pods = list_pod_templates(render(tlsSecret="rafthttp-tls", **OPTIONS))
+    worker = pods["deployment/rafthttp-worker"]["spec"]
+    for key in ("env", "volumeMounts"):
+        assert all(one in worker["containers"][0][key] for one in example["containers"][0][key])
+    assert example["securityContext"].items() <= worker["securityContext"].items()
+    (volume,) = example["volumes"]
+    secrets = {one["name"]: one.get("secret") for one in worker["volumes"]}
+    assert volume["secret"].items() <= secrets[volume["name"]].items()
+
+
+def test_with_tls_a_web_server_may_run_beside_the_members_own_port():
+    (values,) = parse(block(GUIDE, '--port, "8000"'))
+    assert template(tlsSecret="t", **values).returncode == 0
+
+
 def test_a_rollback_runs_the_hooks_and_a_first_installation_does_not():
     objects = render()
     events = {
@@ -312,6 +386,9 @@ def test_the_users_text_stays_text():
         ({"command": "rafthttp member"}, "command"),
         ({"backup": {"enable": True}}, "enable"),
         ({"env": [{"name": "RAFTHTTP_MEMBERS", "value": "a:1"}]}, "sets RAFTHTTP_MEMBERS itself"),
+        ({"tlsSecret": True}, "tlsSecret"),
+        ({"tlsSecret": "t", "env": [{"name": "RAFTHTTP_TLS_CA"}]}, "sets RAFTHTTP_TLS_CA itself"),
+        ({"tlsSecret": "t", "command": ["rafthttp", "member", "--", "uvicorn"]}, "add --listen"),
         ({"fullnameOverride": "a" * 46}, "at most 45"),
         ({"fullnameOverride": "1st"}, "begin with a letter"),
         ({"fullnameOverride": "no"}, "not read it as a text"),

@@ -9,9 +9,13 @@ import os
 import random
 import sys
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from harness.pages import ROOT
 from harness.processes.program import Program
@@ -21,7 +25,7 @@ FILES = ROOT / "deploy/helm/files"
 
 @pytest.fixture(scope="module")
 def hooks():
-    names = ("cluster", "check", "replace")
+    names = ("certificate", "cluster", "check", "replace")
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(FILES)
         patch.setattr(sys, "dont_write_bytecode", True)
@@ -96,6 +100,7 @@ class Model:
             "name": "member",
             "command": ["sleep", "infinity"] if pod.revision == "idle" else ["rafthttp"],
             "env": [{"name": "RAFTHTTP_MEMBERS", "value": ",".join("a" * pod.listed_count)}],
+            "volumeMounts": [{"name": "tls" if pod.revision.endswith("tls") else "data"}],
         }
         state = {"running": {}} if pod.age else {}
         if pod.revision == "bad":
@@ -327,6 +332,93 @@ def test_a_maintenance_begins_without_a_quorum_or_on_request_and_ends_with_an_up
     assert model.check(3) is None
     assert model.upgrade("new") is None
     assert model.revisions == {"new"}
+
+
+HOSTS = [f"r-{number}.r-members" for number in range(5)]
+
+
+def write_tls_secret(directory, hosts=HOSTS, is_only_for_servers=False, **dates):
+    authority = trustme.CA()
+    issued = authority.issue_cert(*hosts, **dates)
+    authority.cert_pem.write_to_path(directory / "ca.crt")
+    issued.cert_chain_pems[0].write_to_path(directory / "tls.crt")
+    issued.private_key_pem.write_to_path(directory / "tls.key")
+    if is_only_for_servers:
+        limit_to_servers(directory / "tls.crt", authority)
+    return directory
+
+
+def limit_to_servers(path, authority):
+    old = x509.load_pem_x509_certificate(path.read_bytes())
+    dates = (datetime(2000, 1, 1, tzinfo=UTC), datetime(3000, 1, 1, tzinfo=UTC))
+    builder = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), 1, *dates)
+    for extension in old.extensions:
+        value = extension.value
+        if isinstance(value, x509.ExtendedKeyUsage):
+            value = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+        builder = builder.add_extension(value, extension.critical)
+    key = serialization.load_pem_private_key(authority.private_key_pem.bytes(), None)
+    path.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize(("before", "after", "word"), [("old", "tls", "on"), ("tls", "new", "off")])
+def test_tls_is_turned_on_or_off_only_on_request_and_in_all_pods_at_once(
+    hooks, tmp_path, count, before, after, word
+):
+    model = Model(hooks, count, before)
+    tls = {"tls_directory": write_tls_secret(tmp_path) if after == "tls" else None}
+    assert f"Cannot turn TLS {word} without a stop" in model.check(count, **tls)
+    assert f"First keep {count}" in model.check(5, allows_downtime=True, **tls)
+    assert model.check(count, allows_downtime=True, **tls) is None
+    mixtures = []
+
+    def watch():
+        mixtures.append(len(model.revisions) > 1)
+
+    assert model.upgrade(after, disturb=watch, allows_downtime=True, **tls) is None
+    assert model.revisions == {after}
+    assert not any(mixtures)
+
+
+def test_tls_that_serves_nobody_is_turned_off_without_the_flag(hooks):
+    model = Model(hooks, 3, "tls")
+    for pod in model.pods.values():
+        pod.fails_probe = True
+    assert model.check(3) is None
+    assert model.upgrade("old") is None
+    assert model.revisions == {"old"}
+
+
+def test_with_tls_an_upgrade_and_a_growth_keep_the_quorum(hooks, tmp_path):
+    model = Model(hooks, 3, "tls")
+    assert model.check(5, tls_directory=write_tls_secret(tmp_path)) is None
+    assert model.upgrade("new-tls", 5, tls_directory=tmp_path) is None
+    assert model.revisions == {"new-tls"}
+    assert model.needed_and_stopped == []
+
+
+@pytest.mark.parametrize(
+    ("certificate", "cause"),
+    [
+        ({"hosts": HOSTS[:4]}, "not valid for 'r-4.r-members'"),
+        ({"hosts": ["*.r-members"]}, "not valid for 'r-0.r-members'"),
+        ({"not_after": datetime(2021, 1, 1, tzinfo=UTC)}, "has expired"),
+        ({"is_only_for_servers": True}, "As a client's certificate"),
+    ],
+)
+def test_a_certificate_that_cannot_work_stops_all_but_a_maintenance(
+    hooks, tmp_path, certificate, cause
+):
+    model = Model(hooks, 5, "tls")
+    flags = {"tls_directory": write_tls_secret(tmp_path, **certificate), "allows_downtime": True}
+    assert cause in model.check(5, **flags)
+    assert model.check(5, is_maintenance=True, **flags) is None
+
+
+def test_the_check_names_a_key_that_does_not_fit(hooks, tmp_path):
+    trustme.CA().private_key_pem.write_to_path(write_tls_secret(tmp_path) / "tls.key")
+    assert "the key must fit" in Model(hooks, 3, "tls").check(3, tls_directory=tmp_path)
 
 
 def test_the_job_gives_up_and_says_what_it_waited_for(hooks, monkeypatch):

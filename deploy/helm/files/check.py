@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 
+from certificate import find_fault
 from cluster import CONTAINER, Cluster, Pod, Values
 
 
@@ -12,6 +13,8 @@ def find_refusal(values: Values, cluster: Cluster) -> str | None:
     stateful_set = cluster.read_stateful_set()
     if stateful_set is None:
         return None
+    if refusal := _check_certificate(values):
+        return refusal
     pods = cluster.list_pods()
     present_count = stateful_set["spec"]["replicas"]
     if not any(pod.runs_member for pod in pods.values()):
@@ -28,10 +31,41 @@ def find_refusal(values: Values, cluster: Cluster) -> str | None:
             "maintenance=true stops all members, and the cluster is serving."
             " If you mean to stop it, upgrade with --set allowDowntime=true."
         )
+    if refusal := _check_switch_of_tls(values, pods, present_count):
+        return refusal
     if values.members < present_count:
         return _check_shrinking(values, cluster, pods, present_count)
     if values.members > present_count:
         return _check_growing(values, cluster, pods, present_count)
+    return None
+
+
+def _check_certificate(values: Values) -> str | None:
+    if values.tls_directory is None or values.is_maintenance:
+        return None
+    hosts = [values.host_of(name) for name in values.list_pod_names(values.members)]
+    fault = find_fault(values.tls_directory, hosts)
+    if fault is None:
+        return None
+    return (
+        f"New pods could not connect to each other with the files of tlsSecret. {fault}\n"
+        "Store a certificate for server and client authentication that has these names, without"
+        f" a wildcard, and repeat this command: {', '.join(hosts)}"
+    )
+
+
+def _check_switch_of_tls(values: Values, pods: dict[str, Pod], present_count: int) -> str | None:
+    switching = [pod for pod in pods.values() if pod.runs_member and pod.has_tls != values.has_tls]
+    change = f"Cannot turn TLS {'on' if values.has_tls else 'off'}"
+    # This job could not ask those members who has left.
+    if switching and values.members != present_count:
+        return f"{change} and change the number of members at once. First keep {present_count}."
+    if any(pod.is_ready for pod in switching) and not values.allows_downtime:
+        return (
+            f"{change} without a stop: members with and without TLS cannot reach each other, so all"
+            " restart together. Their data stay. If you mean to change tlsSecret, upgrade with"
+            " --set allowDowntime=true."
+        )
     return None
 
 

@@ -31,13 +31,18 @@ _REFUSALS: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT, HTTPStatus.TOO_MA
 
 @dataclass(frozen=True)
 class Values:
-    """The values of the revision that Helm is installing."""
+    """The values of the revision that Helm is installing.
+
+    Attributes:
+        tls_directory: The files of `tlsSecret` are here, if that is set.
+    """
 
     name: str
     namespace: str
     members: int
     allows_downtime: bool = False
     is_maintenance: bool = False
+    tls_directory: Path | None = None
 
     @classmethod
     def from_environment(cls) -> Values:
@@ -48,15 +53,25 @@ class Values:
             int(os.environ["MEMBERS"]),
             os.environ["ALLOW_DOWNTIME"] == "true",
             os.environ["MAINTENANCE"] == "true",
+            Path(os.environ["TLS_DIRECTORY"]) if "TLS_DIRECTORY" in os.environ else None,
         )
+
+    @property
+    def has_tls(self) -> bool:
+        """Whether the members are to use TLS."""
+        return self.tls_directory is not None
 
     def list_pod_names(self, count: int) -> list[str]:
         """Return the names of the first pods, which are also the ids of their members."""
         return [f"{self.name}-{number}" for number in range(count)]
 
+    def host_of(self, pod_name: str) -> str:
+        """Return the name at which the others reach a pod's member."""
+        return f"{pod_name}.{self.name}-members"
+
     def address_of(self, pod_name: str) -> str:
         """Return the address of a pod's member."""
-        return f"{pod_name}.{self.name}-members:{PORT}"
+        return f"{self.host_of(pod_name)}:{PORT}"
 
 
 @dataclass(frozen=True)
@@ -68,6 +83,7 @@ class Pod:
         is_started: Whether that container has also passed its startup probe.
         has_member: Whether it runs a member, and not the idle command of a maintenance.
         is_alone: Whether the member lists only itself. It then adds no others.
+        has_tls: Whether it was made with `tlsSecret`.
         obstacle: Kubernetes gives this reason why the pod does not run, if any.
     """
 
@@ -81,6 +97,7 @@ class Pod:
     is_unschedulable: bool
     has_member: bool
     is_alone: bool
+    has_tls: bool
     obstacle: str
 
     @classmethod
@@ -107,6 +124,7 @@ class Pod:
             is_unschedulable=scheduling.get("reason") == "Unschedulable",
             has_member=container.get("command") != ["sleep", "infinity"],
             is_alone="," not in variables.get("RAFTHTTP_MEMBERS", ""),
+            has_tls=any(mount["name"] == "tls" for mount in container.get("volumeMounts", ())),
             obstacle=waiting.get("reason") or scheduling.get("message", ""),
         )
 

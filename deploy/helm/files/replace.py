@@ -47,6 +47,10 @@ class Replacement:
         ]
         if self._values.is_maintenance:
             return self._delete(outdated) if outdated else self._describe_missing(pods)
+        # Members with and without TLS cannot reach each other. The check has allowed this stop.
+        switching = [pod for pod in outdated if pod.has_tls != self._values.has_tls]
+        if switching:
+            return self._delete(switching)
         is_serving = any(pod.is_ready for pod in pods.values())
         if self._is_small and is_serving and not self._values.allows_downtime:
             outdated = [pod for pod in outdated if not pod.runs_member]

@@ -88,6 +88,9 @@ spec:
                 - {name: HOME, value: /tmp}
                 - {name: RAFTHTTP_URL, value: "{{ include "rafthttp.url" . }}"}
                 - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
+                {{- if .Values.tlsSecret }}
+                {{- include "rafthttp.tlsVariables" . | nindent 16 }}
+                {{- end }}
               resources:
                 requests: {cpu: 100m, memory: 256Mi}
                 limits: {memory: 256Mi}
@@ -96,6 +99,9 @@ spec:
                 - {name: backups, mountPath: /backups}
                 - {name: secrets, mountPath: /secrets, readOnly: true}
                 - {name: tmp, mountPath: /tmp}
+                {{- if .Values.tlsSecret }}
+                {{- include "rafthttp.tlsMount" . | nindent 16 }}
+                {{- end }}
           volumes:
             - name: backups
               persistentVolumeClaim: {claimName: {{ $name }}-backups}
@@ -103,4 +109,7 @@ spec:
               secret: {secretName: {{ include "rafthttp.secret" . }}, defaultMode: 0440}
             - name: tmp
               emptyDir: {}
+            {{- if .Values.tlsSecret }}
+            {{- include "rafthttp.tlsVolume" . | nindent 12 }}
+            {{- end }}
 {{- end }}

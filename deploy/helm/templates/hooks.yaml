@@ -97,6 +97,10 @@ spec:
             - {name: STARTUP_SECONDS, value: {{ int $.Values.startupSeconds | quote }}}
             - {name: HOME, value: /tmp}
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
+            {{- if $.Values.tlsSecret }}
+            - {name: TLS_DIRECTORY, value: /tls}
+            {{- include "rafthttp.tlsVariables" $ | nindent 12 }}
+            {{- end }}
           resources:
             requests: {cpu: 50m, memory: 256Mi}
             limits: {memory: 256Mi}
@@ -105,6 +109,9 @@ spec:
             - {name: hooks, mountPath: /hooks, readOnly: true}
             - {name: secrets, mountPath: /secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if $.Values.tlsSecret }}
+            {{- include "rafthttp.tlsMount" $ | nindent 12 }}
+            {{- end }}
       volumes:
         - name: hooks
           configMap: {name: {{ $name }}-hooks}
@@ -112,4 +119,7 @@ spec:
           secret: {secretName: {{ include "rafthttp.secret" $ }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
+        {{- if $.Values.tlsSecret }}
+        {{- include "rafthttp.tlsVolume" $ | nindent 8 }}
+        {{- end }}
 {{- end }}

@@ -8,6 +8,9 @@
 {{- $graceSeconds = 4 -}}
 {{- $startupFailures = 1000000000 -}}
 {{- end -}}
+{{- if .Values.tlsSecret -}}
+{{- include "rafthttp.requireOwnPort" . -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -61,10 +64,25 @@ spec:
             {{- $fixed := list "RAFTHTTP_ID" "RAFTHTTP_ADDRESS" "RAFTHTTP_MEMBERS" "RAFTHTTP_DATA_DIR" "RAFTHTTP_SECRET_FILE" "RAFTHTTP_TOKEN_FILE" }}
             {{- /* The image is read-only. The URL is for `kubectl exec`, over IPv4 or IPv6. */}}
             {{- $defaults := dict "HOME" "/tmp" "RAFTHTTP_DUAL_STACK" "1" "RAFTHTTP_URL" "http://localhost:8101" }}
+            {{- if .Values.tlsSecret }}
+            {{- include "rafthttp.tlsVariables" . | nindent 12 }}
+            {{- $fixed = concat $fixed (list "RAFTHTTP_TLS_CERT" "RAFTHTTP_TLS_KEY" "RAFTHTTP_TLS_CA") }}
+            {{- /* The certificate need not name localhost. */}}
+            {{- $defaults = set $defaults "RAFTHTTP_URL" "https://$(RAFTHTTP_ADDRESS)" }}
+            {{- end }}
             {{- include "rafthttp.furtherVariables" (dict "fixed" $fixed "defaults" $defaults "given" .Values.env) | trim | nindent 12 }}
           {{- with .Values.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}
+          {{- if .Values.tlsSecret }}
+          startupProbe: {{- include "rafthttp.tlsProbe" "startup" | nindent 12 }}
+            periodSeconds: 2
+            failureThreshold: {{ $startupFailures }}
+          livenessProbe: {{- include "rafthttp.tlsProbe" "liveness" | nindent 12 }}
+            failureThreshold: 6
+          readinessProbe: {{- include "rafthttp.tlsProbe" "readiness" | nindent 12 }}
+            periodSeconds: 2
+          {{- else }}
           startupProbe:
             httpGet: {path: /raft/healthz, port: http}
             periodSeconds: 2
@@ -77,6 +95,7 @@ spec:
             httpGet: {path: /raft/readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+          {{- end }}
           lifecycle:
             preStop:
               sleep: {seconds: 3}  # until the Service sends no more requests
@@ -89,11 +108,20 @@ spec:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tlsSecret }}
+            {{- include "rafthttp.tlsMount" . | nindent 12 }}
+            - {name: probe, mountPath: /probe, readOnly: true}
+            {{- end }}
       volumes:
         - name: secrets
           secret: {secretName: {{ include "rafthttp.secret" . }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
+        {{- if .Values.tlsSecret }}
+        {{- include "rafthttp.tlsVolume" . | nindent 8 }}
+        - name: probe
+          configMap: {name: {{ $name }}-probe}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -139,3 +167,12 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app: {{ $name }}}
+{{- if .Values.tlsSecret }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-probe
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+data: {{- (.Files.Glob "files/member/probe.py").AsConfig | nindent 2 }}
+{{- end }}

@@ -21,6 +21,17 @@ spec:
         credentials:
           name: {{ $monitor.tokenSecret | default (printf "%s-metrics" $name) | quote }}
           key: token
+      {{- with .Values.tlsSecret }}
+      scheme: https
+      tlsConfig:
+        # Prometheus connects to the pods' IP addresses. All members have this one certificate.
+        serverName: {{ $name }}-0.{{ $name }}-members
+        ca:
+          secret: {name: {{ quote . }}, key: ca.crt}
+        cert:
+          secret: {name: {{ quote . }}, key: tls.crt}
+        keySecret: {name: {{ quote . }}, key: tls.key}
+      {{- end }}
       # The alerts take each job for one cluster, and another namespace may have the same name.
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ printf "%s/%s" .Release.Namespace $name | quote }}}

@@ -25,6 +25,10 @@ spec:
           env:
             - {name: RAFTHTTP_CLIENT_KEY_FILE, value: /secrets/client.key}
             {{- $fixed := list "RAFTHTTP_CLIENT_KEY_FILE" }}
+            {{- if .Values.tlsSecret }}
+            {{- include "rafthttp.tlsVariables" . | nindent 12 }}
+            {{- $fixed = concat $fixed (list "RAFTHTTP_TLS_CERT" "RAFTHTTP_TLS_KEY" "RAFTHTTP_TLS_CA") }}
+            {{- end }}
             {{- $defaults := dict "HOME" "/tmp" "CELERY_BROKER_URL" $url "CELERY_RESULT_BACKEND" $url }}
             {{- include "rafthttp.furtherVariables" (dict "fixed" $fixed "defaults" $defaults "given" $worker.env) | trim | nindent 12 }}
           {{- with $worker.envFrom }}
@@ -37,6 +41,9 @@ spec:
           volumeMounts:
             - {name: key, mountPath: /secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tlsSecret }}
+            {{- include "rafthttp.tlsMount" . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: key
           secret:
@@ -45,4 +52,7 @@ spec:
             items: [{key: client.key, path: client.key}]
         - name: tmp
           emptyDir: {}
+        {{- if .Values.tlsSecret }}
+        {{- include "rafthttp.tlsVolume" . | nindent 8 }}
+        {{- end }}
 {{- end }}

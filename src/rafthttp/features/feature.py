@@ -89,6 +89,9 @@ class Feature:
     def end_streams(self) -> None:
         """End what keeps a response open, because the web server stops and waits for those."""
 
+    def erase_deleted(self) -> None:
+        """In a member, overwrite what it shares with its host and the state no longer has."""
+
     # -- calls
 
     async def answer(
@@ -241,6 +244,11 @@ class Features:
         """Close all of them, each within these seconds."""
         for feature in self.by_name.values():
             await feature.close(seconds)
+
+    def erase_deleted(self) -> None:
+        """Let each of them overwrite its deleted data."""
+        for feature in self.by_name.values():
+            feature.erase_deleted()
 
     def counts(self) -> dict[str, Counts]:
         """Return the counts of this process by their keys, on any thread."""

@@ -126,6 +126,11 @@ class CacheFeature(Feature):
         if self.holder is not None:
             self.holder.close()
 
+    def erase_deleted(self) -> None:
+        """Overwrite this host's table (`Feature.erase_deleted`)."""
+        if self.holder is not None:
+            self.holder.wipe_table()
+
     def answer_stale(self, operation: Operation) -> bytes | None:
         """Answer a read at once, unless this copy lacks an answer of its host, or a key may be due.
 

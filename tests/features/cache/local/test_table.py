@@ -283,3 +283,32 @@ def test_without_sealed_files_it_serves_only_its_own_process(monkeypatch):
         table.add("n", "k", b"")
         assert (table.descriptor, find(table.memory, "n", ["k"])) == (None, [None])
     assert not has_lease(table.memory)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_wipe_leaves_no_byte_of_a_removed_key_or_value(small_table, seed):
+    table = small_table
+    choose = random.Random(seed)
+    for number in range(200):  # more than fits, so records also leave by eviction
+        key = f"secret{choose.randrange(60)}"
+        table.add("n", key, record(b"secret" * choose.choice([1, 20, 200])), is_read=True)
+        if number % 50 == 49:
+            choose.choice([table.clear, lambda: table.clear_namespace("n")])()
+        table.remove("n", [f"secret{choose.randrange(60)}"])
+    records = slice(tables._RECORDS_AT, tables._RECORDS_AT + 16 * 2048)
+    assert b"secret" in table.memory[records]
+    table.wipe()
+    assert not any(table.memory[records])
+    table.add("n", "k", record(b"new"))
+    assert find(table.memory, "n", ["k"]) == [record(b"new")]
+
+
+@on_linux
+def test_a_reader_that_keeps_a_closed_table_has_no_value_in_it():
+    with closing(SharedTable()) as table:
+        table.add("n", "k", record(b"secret"))
+        kept = mmap.mmap(table.descriptor, tables.SIZE_BYTES, access=mmap.ACCESS_READ)
+        records = slice(tables._RECORDS_AT, tables._RECORDS_AT + blocks.BLOCK_BYTES)
+        assert b"secret" in kept[records]
+    with kept:
+        assert b"secret" not in kept[records]

@@ -107,6 +107,10 @@ class Holder:
                 sock.shutdown(socket.SHUT_RDWR)
         self._open_table()
 
+    def wipe_table(self) -> None:
+        """Leave no deleted key or value in the table. Its readers and its lease stay."""
+        self._keeper.wipe()
+
     # -- readers
 
     def fetch(self, get: Get) -> list[bytes | None] | None:

@@ -158,6 +158,12 @@ class TableKeeper:
             self._mirror.table.clear()
             self._mirror.loader.load_all()
 
+    def wipe(self) -> None:
+        """Overwrite the table, and load it again with only the keys that the state has."""
+        if self._mirror is not None:
+            self._mirror.table.wipe()
+            self._mirror.loader.load_all()
+
     def fill(self, *gets: Get) -> None:
         """Copy missed keys with no pending change into the table, at a limited rate."""
         for get in gets:

@@ -192,6 +192,8 @@ class SharedTable:
         self._unswept: dict[int, None] = {}
         """The blocks with these numbers may have records whose epoch has ended."""
         self._blocks = Blocks(_BLOCKS)
+        self._written_ends: dict[int, int] = {}
+        """By the offset of a block, its records have reached this far since the last `wipe`."""
 
     @property
     def used_bytes(self) -> int:
@@ -238,6 +240,9 @@ class SharedTable:
         if offset is None:
             return
         data = serial + name + record
+        block_at = offset - (offset - _RECORDS_AT) % BLOCK_BYTES
+        if offset + size > self._written_ends.get(block_at, 0):
+            self._written_ends[block_at] = offset + size
         self.memory[offset : offset + size] = data
         self._write_slot(slot, tag, offset, size, crc32(data, epoch))
         self._slot_epochs[slot] = epoch
@@ -283,9 +288,21 @@ class SharedTable:
             self._unswept.clear()
             self._blocks = Blocks(_BLOCKS)
 
+    def wipe(self) -> None:
+        """Remove all keys, and overwrite every record, because a removal leaves its bytes.
+
+        Readers have only misses meanwhile, as when another record takes the room. Pages that no
+        record has used stay untouched, or they would begin to take memory.
+        """
+        self.clear()
+        for block_at, end in self._written_ends.items():
+            self.memory[block_at:end] = bytes(end - block_at)
+        self._written_ends.clear()
+
     def close(self) -> None:
-        """End the lease. Nothing may be changed afterwards."""
+        """End the lease, and `wipe`, as readers may keep the table. Change nothing afterwards."""
         self.publish(0, 0)
+        self.wipe()
         self._sealed.close()
 
     def _begin_epoch(self, namespace: str) -> int:

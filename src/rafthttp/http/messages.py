@@ -182,6 +182,7 @@ class ForwardRequest:
         principal: Who sent it, from `authorize`.
         client: The name that an administrator or a client gave itself (`admission.OPERATIONS`);
             None for a member.
+        sender: Words for the log: the name with which the sender has signed, and its address.
     """
 
     op: str
@@ -189,6 +190,7 @@ class ForwardRequest:
     body: bytes
     principal: Principal
     client: str | None = None
+    sender: str = "a member"
 
 
 @dataclass(frozen=True, slots=True)

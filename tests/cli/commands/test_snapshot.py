@@ -3,13 +3,14 @@
 import asyncio
 import itertools
 import json
+import logging
 
 import pytest
 
 from harness.hosts.servers import TODAY
 from harness.raft.byte_search import files_with
 from harness.releases.clusters import KeyValueCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, build
+from harness.releases.library import FIRST_WITH_CONVERTERS, FIRST_WITH_PAUSES, build
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import StateMachine, cli, command
@@ -119,6 +120,7 @@ async def test_backups_and_other_files_are_named_and_stay(tmp_path, run):
             "other_files": [str(data_dir / write_to[2])],
             "other_file_count": 1,
             "is_state_on_disk": False,
+            "is_shared_memory_cleared": True,
         }
         assert files_with(data_dir, PRIVATE) == write_to
 
@@ -131,6 +133,48 @@ async def test_backups_and_other_files_are_named_and_stay(tmp_path, run):
         ]
         (line,) = await run(node, "snapshot", "--json")
         assert list(json.loads(line)) == ["member", "index", "size_bytes"]
+
+
+@pytest.mark.wide
+async def test_all_erases_on_voters_and_others_and_names_a_member_that_is_down(tmp_path, run):
+    async with TypedNodes(tmp_path, Users) as nodes:
+        leader = nodes.running[nodes.leader]
+        away = (nodes.leader + 1) % 3
+        away_id = nodes.running[away].id
+        await nodes.running[away].call(Users.put, "ada", PRIVATE)
+        await leader.raft.demote_voter(away_id)
+        await nodes.stop(away)
+        await leader.call(Users.delete, "ada")
+
+        lines = await run(leader, "snapshot", "--erase", "--all", code=1)
+        assert {line.split()[0]: line.split()[2] for line in lines[-3:]} == {
+            name: "not" if name == away_id else "done" for name in ("n1", "n2", "n3")
+        }
+        assert {name.split("/")[0] for name in files_with(tmp_path, PRIVATE)} == {away_id}
+
+        await nodes.start(away)
+        assert "Members that are done: 3 of 3" in await run(leader, "snapshot", "--erase", "--all")
+        assert files_with(tmp_path, PRIVATE) == []
+
+
+@pytest.mark.slow
+async def test_a_member_that_has_left_says_to_destroy_its_directory(tmp_path, run, caplog):
+    caplog.set_level(logging.INFO, "rafthttp.node")
+    async with TypedNodes(tmp_path, Users) as nodes:
+        node = nodes.running[(nodes.leader + 1) % 3]
+        await node.call(Users.put, "ada", PRIVATE)
+        await node.linearizable()
+        await run(node, "snapshot")
+        await run(node, "leave")
+        (line,) = await run(node, "snapshot", "--erase", code=1)
+        assert f"{node.id} has erased nothing: {node.id} left its cluster" in line
+        assert "destroy its present data directory" in line
+        lines = await run(node, "snapshot", "--erase", "--all", code=1)
+        (row,) = (line for line in lines[-3:] if line.startswith(node.id))
+        assert "not done" in row
+        assert "destroy its" in row
+    for request in ("for a snapshot", "to leave", "for an erasure"):
+        assert f"{node.id}: asked {request} by administrator at 127.0.0.1" in caplog.messages
 
 
 @pytest.mark.slow
@@ -267,3 +311,21 @@ def test_a_member_of_release_0_10_does_not_seem_to_have_erased(tmp_path, capsys)
         output = capsys.readouterr()
         assert not output.out
         assert "has erased nothing: its raft-http is older than 0.11" in output.err
+
+
+@pytest.mark.wide
+@pytest.mark.process
+def test_all_tells_the_members_of_earlier_releases_apart(tmp_path, capsys):
+    with KeyValueCluster(tmp_path) as cluster:
+        libraries = TODAY, build(FIRST_WITH_PAUSES), build(FIRST_WITH_CONVERTERS)
+        cluster.start(libraries[-1])
+        cluster.write()
+        for library, member in zip(libraries[:2], cluster.members, strict=False):
+            cluster.start(library, member)
+        at = "--url", ",".join(cluster.members), "--secret-file", str(tmp_path / "secret")
+        assert cli.run(["snapshot", "--erase", "--all", "--json", *at]) == 1
+        members = {each["address"]: each for each in json.loads(capsys.readouterr().out)["members"]}
+        today, of_0_11, of_0_10 = (members[address] for address in cluster.members)
+        assert today["erasure"]["is_shared_memory_cleared"]
+        assert not of_0_11["erasure"]["is_shared_memory_cleared"]
+        assert "older than 0.11" in of_0_10["error"]

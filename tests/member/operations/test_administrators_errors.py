@@ -24,6 +24,6 @@ async def test_the_status_tells_the_outcome(error, status):
     async def fail(node, body):
         raise error
 
-    request = SimpleNamespace(op="leave", body=b"", client=None)
+    request = SimpleNamespace(op="leave", body=b"", sender="administrator")
     response = await answer(fail, SimpleNamespace(id="n1"), request)
     assert (response.status, response.body) == (status, b"why")

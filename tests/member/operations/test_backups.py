@@ -39,7 +39,7 @@ class Member:
 
 
 async def ask(backups, op, body=b""):
-    response = await backups.answer(SimpleNamespace(op=op, body=body, client=None))
+    response = await backups.answer(SimpleNamespace(op=op, body=body, sender="administrator"))
     return response.status, response.body
 
 
@@ -103,7 +103,7 @@ async def test_a_web_server_that_stops_need_not_wait_for_a_snapshot(tmp_path, mo
     async with TypedNodes(tmp_path, Empty, 1) as nodes, asyncio.timeout(TIMEOUT_SECONDS):
         node = nodes.running[0]
         monkeypatch.setattr(node.raft, "snapshot", never_complete)
-        request = SimpleNamespace(op=op, body=b"", client=None)
+        request = SimpleNamespace(op=op, body=b"", sender="administrator")
         asking = asyncio.ensure_future(node.handler.forward(request))
         await begun.wait()
         node._runner.parts()._end_open_responses()

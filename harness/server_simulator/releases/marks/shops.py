@@ -20,7 +20,7 @@ from harness.server_simulator.releases.marks.programs import TRIED, Program, sho
 from harness.server_simulator.releases.marks.reminders import Reminders
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from rafthttp import Node, Outcome, PausedError, RaftError
-from rafthttp.member.releases.hold_file import HOLD_FILE
+from rafthttp.member.own_files import HOLD_FILE
 from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import DeletedCommandError, VersionError
 from rafthttp.raft.offline.backup_file import read_backup

@@ -548,10 +548,13 @@ class Handler:
         signature = request.signature
         role = signature.key.role if signature else Role.MEMBER
         client = signature.server_id if signature and role is not Role.MEMBER else None
+        sender = _describe_sender(request)
         answer = await self._budgets[role].run(
             request,
             self.timeout,
-            lambda body: forward(ForwardRequest(op, request.headers, body, principal, client)),
+            lambda body: forward(
+                ForwardRequest(op, request.headers, body, principal, client, sender)
+            ),
         )
         return Response(answer.status, answer.body, (*answer.headers, *self._response_headers()))
 
@@ -574,6 +577,14 @@ class Handler:
     def _shutting_down(self) -> RequestRefusedError:
         text = self.failure() or "the server is shutting down"
         return RequestRefusedError(503, text, headers=NOTHING_DONE)
+
+
+def _describe_sender(request: Request) -> str:
+    """Return who has sent a request. Behind a proxy, the address is that of the proxy."""
+    name = (
+        "a sender without a signature" if request.signature is None else request.signature.server_id
+    )
+    return name if request.client is None else f"{name} at {request.client[0]}"
 
 
 def _peer_info(purpose: Purpose, request: Request) -> PeerInfo:

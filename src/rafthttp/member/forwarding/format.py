@@ -98,6 +98,10 @@ class ForwardRefusedError(DifferentLeaderError):
     """The leader accepts no forwarded requests, or not this one; it has proposed nothing."""
 
 
+class LeaderInGoError(ForwardRefusedError):
+    """The leader knows no forwarded requests at all, as in Go."""
+
+
 class ForwardFormatError(RaftHttpError, ValueError):
     """The body of a forwarded request or of its answer cannot be read."""
 
@@ -296,7 +300,7 @@ def raise_for_status(
     """
     message = f"the leader {leader.id} answered {status}" + (f": {text}" if text else "")
     if status == 405:  # hashicorp/raft with Go's raft-http
-        raise ForwardRefusedError(
+        raise LeaderInGoError(
             f"the leader {leader.id} accepts no forwarded commands; send them to {leader.address}",
             leader=leader,
         )

@@ -26,7 +26,7 @@ async def answer(
 ) -> ForwardResponse:
     """Run one of the operations below, and turn its error into a response."""
     if operation is not overview:
-        _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
+        _log.info("%s: asked to %s by %s", node.id, request.op, request.sender)
     try:
         return await operation(node, request.body.decode("utf-8", "replace"))
     except RaftHttpError as error:

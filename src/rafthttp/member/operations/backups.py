@@ -18,7 +18,7 @@ from typing import BinaryIO, Final, TypeVar
 import msgspec
 
 from rafthttp.features import tracing
-from rafthttp.http.administrator import ERASE, PIECE_BYTES
+from rafthttp.http.administrator import ERASE, PARTIAL_ERASURE, PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.copies.repair import Repairs, Wanted
 from rafthttp.member.operations.slow_answers import SlowAnswers
@@ -95,7 +95,7 @@ class Backups:
                 raise SnapshotError(f"{node.id} has no snapshot store")
             if request.op == "backup.read":
                 return ForwardResponse(200, await self._read_piece(request.body.decode("latin-1")))
-            _log.info("%s: asked for a %s by %s", node.id, request.op, request.client or "a member")
+            _log.info("%s: asked for a %s by %s", node.id, request.op, request.sender)
             if request.op == "backup":
                 return await self._begin_backup(store, stale=request.body == b"stale")
             meta = await self._take_snapshot(store)
@@ -107,7 +107,7 @@ class Backups:
         if request.op != ERASE:
             return await self.answer(request)
         assert self.erase is not None, "the table of operations has set it"
-        stop_error = SnapshotError(f"{self._node.id} is shutting down: erase again after its start")
+        stop_error = SnapshotError(f"{self._node.id} is shutting down. {PARTIAL_ERASURE}")
         try:
             return await self._wait_unless_stopped(self.erase(request), stop_error)
         except SnapshotError as error:
@@ -127,7 +127,7 @@ class Backups:
     ) -> ForwardResponse:
         """Take the state of the member that the body names. Answer with the backup's path."""
         node_id = self._node.id
-        _log.info("%s: asked for a repair by %s", node_id, request.client or "a member")
+        _log.info("%s: asked for a repair by %s", node_id, request.sender)
         repair = repairs.begin(request.body.decode("utf-8", "replace"), tasks)
         stop_error = SnapshotError(f"{node_id} is shutting down", outcome=Outcome.UNKNOWN)
         try:

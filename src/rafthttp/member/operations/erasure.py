@@ -17,16 +17,18 @@ from typing import Final
 import msgspec
 
 from rafthttp.features import tracing
-from rafthttp.http.administrator import Erasure
+from rafthttp.http.administrator import PARTIAL_ERASURE, Erasure
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.copies.repair import REPLACED
+from rafthttp.member.forwarding.format import LeaderInGoError
 from rafthttp.member.given_state import TypedState
+from rafthttp.member.own_files import OWN_FILES
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import RaftError, RaftHttpError, ShutdownError, SnapshotError
 from rafthttp.raft.raft import state_owner
 from rafthttp.raft.runtime.erase import Erased, IncompleteErasureError, erase
-from rafthttp.raft.storage.sqlite import DATABASE_FILE, STORE_FILES
+from rafthttp.raft.storage.sqlite import DATABASE_FILE
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -34,6 +36,11 @@ _POLL_SECONDS: Final = 0.1
 """An erasure looks this often whether a replay is confirmed, because a verdict wakes no task."""
 _NAMED_FILES_MAX: Final = 50
 """The answer must fit into `PIECE_BYTES`, even with the longest paths."""
+_LEADER_IN_GO: Final = (
+    "its leader {leader} is a member in Go. A member in Python must lead first: let the program of"
+    " {leader} transfer the leadership to one (LeadershipTransferToServer), or restart each leader"
+    " in Go until one is elected. Then erase again"
+)
 
 
 class _NoQuorumError(RaftHttpError):
@@ -54,10 +61,13 @@ class Eraser:
     async def answer(self, request: ForwardRequest) -> ForwardResponse:
         """Erase, and answer with an `Erasure`. With another status than 200, data may be left."""
         node_id = self._node.id
-        _log.info("%s: asked for an erasure by %s", node_id, request.client or "a member")
+        _log.info("%s: asked for an erasure by %s", node_id, request.sender)
         try:
             async with self._one_at_a_time:
                 erasure = await self._erase()
+        except asyncio.CancelledError:
+            _log.warning("%s: its erasure was interrupted. %s", node_id, PARTIAL_ERASURE)
+            raise
         except IncompleteErasureError as error:
             text = (
                 f"{node_id} has erased only a part: {error}. Its state is complete. Remove the"
@@ -75,10 +85,13 @@ class Eraser:
 
     async def _erase(self) -> Erasure:
         parts = self._parts()
+        self._check_membership(parts)
         self._check_copy(parts)
-        await self._catch_up()
+        await self._catch_up(parts)
         await self._wait_until_settled(parts)
         erased = await erase(state_owner(parts.raft), partial(self._check, parts))
+        if parts.features is not None:
+            parts.features.erase_deleted()
         backups, other_files = await asyncio.to_thread(_find_files, erased)
         servers = parts.raft.get_configuration().configuration.servers
         return Erasure(
@@ -91,14 +104,18 @@ class Eraser:
             other_files=other_files[:_NAMED_FILES_MAX],
             other_file_count=len(other_files),
             is_state_on_disk=erased.is_state_on_disk,
+            is_shared_memory_cleared=True,
         )
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self, parts: NodeParts) -> None:
         """Apply every deletion that was acknowledged before the request."""
         try:
             with tracing.untraced():
                 await self._node.linearizable()
         except RaftError as error:
+            self._check_membership(parts)
+            if isinstance(error, LeaderInGoError) and error.leader is not None:
+                raise SnapshotError(_LEADER_IN_GO.format(leader=error.leader.id)) from error
             if isinstance(error.__cause__ or error, ShutdownError):
                 raise
             raise _NoQuorumError(f"it cannot catch up with a leader: {error}") from error
@@ -116,6 +133,17 @@ class Eraser:
         self._check_copy(parts)
         if (reason := self._why_unsettled(parts)) is not None:
             raise SnapshotError(reason)
+
+    @staticmethod
+    def _check_membership(parts: NodeParts) -> None:
+        """Refuse on a member that has left, because no deletion reaches it any more."""
+        if parts.is_member or parts.membership.is_joining:
+            return
+        if (obstacle := parts.membership.obstacle) is not None:
+            raise SnapshotError(
+                f"{obstacle.text}. Either way, destroy its present data directory once it has"
+                " stopped: no deletion reaches that any more"
+            )
 
     @staticmethod
     def _check_copy(parts: NodeParts) -> None:
@@ -158,14 +186,14 @@ def _find_files(erased: Erased) -> tuple[list[str], list[str]]:
 
 
 def _walk(data_dir: Path, snapshot_dir: Path | None) -> Iterator[Path]:
-    """Yield the files with content outside the stores, and the directories that are not entered."""
+    """Yield the files with content that are not raft-http's, and the directories not entered."""
     unreadable: list[OSError] = []
     for directory, directories, files in os.walk(data_dir, onerror=unreadable.append):
         directories[:] = [
             name for name in directories if Path(directory, name).resolve() != snapshot_dir
         ]
         if Path(directory) == data_dir:
-            files[:] = [name for name in files if name not in STORE_FILES]
+            files[:] = [name for name in files if name not in OWN_FILES]
         yield from filter(Path.is_symlink, (Path(directory, name) for name in directories))
         yield from filter(_may_have_content, (Path(directory, name) for name in files))
     yield from (Path(error.filename) for error in unreadable)

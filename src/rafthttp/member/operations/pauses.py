@@ -73,7 +73,7 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
         if request.op == RELEASE_DRAIN and request.body.isdigit():
             await _confirm_leadership(raft)
             return _report_drain(agreement.pause, int(request.body))
-        _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
+        _log.info("%s: asked for %s by %s", node.id, request.op, request.sender)
         await _confirm_leadership(raft)
         if request.op == RELEASE_RESUME:
             return await _resume(agreement)

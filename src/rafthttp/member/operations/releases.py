@@ -51,7 +51,7 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
         return await agreement.hold.answer(request.body)
     if request.op == TRIAL:
         return await agreement.trials.answer(request.body)
-    _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
+    _log.info("%s: asked for %s by %s", node.id, request.op, request.sender)
     if request.op == RELEASE_HOLD:
         return await _begin_hold(parts.raft, agreement.hold)
     words = request.body.split()

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rafthttp.http.administrator import SlowRequest
+from rafthttp.http.administrator import ERASE, PARTIAL_ERASURE, SlowRequest
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.raft.support.tasks import start_task
 
@@ -64,6 +64,8 @@ class SlowAnswers:
         if not work.task.done():
             return ForwardResponse(HTTPStatus.ACCEPTED.value)
         self._forget(slow.key)
+        if work.task.cancelled() and slow.op == ERASE:
+            return ForwardResponse(500, f"this member has stopped. {PARTIAL_ERASURE}".encode())
         if work.task.cancelled():
             return ForwardResponse(500, b"this member has stopped: ask another one")
         return work.task.result()

@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Final
 
+from rafthttp.member.own_files import HOLD_FILE
 from rafthttp.raft.storage.private_files import open_file, sync_directory
-
-HOLD_FILE: Final = "release.hold"
 
 
 def has_hold(data_dir: Path) -> bool:

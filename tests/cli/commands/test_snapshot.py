@@ -168,7 +168,7 @@ async def test_a_member_that_has_left_says_to_destroy_its_directory(tmp_path, ru
         await run(node, "leave")
         (line,) = await run(node, "snapshot", "--erase", code=1)
         assert f"{node.id} has erased nothing: {node.id} left its cluster" in line
-        assert "destroy its present data directory" in line
+        assert "destroy its data directory" in line
         lines = await run(node, "snapshot", "--erase", "--all", code=1)
         (row,) = (line for line in lines[-3:] if line.startswith(node.id))
         assert "not done" in row

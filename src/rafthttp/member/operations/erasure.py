@@ -141,8 +141,8 @@ class Eraser:
             return
         if (obstacle := parts.membership.obstacle) is not None:
             raise SnapshotError(
-                f"{obstacle.text}. Either way, destroy its present data directory once it has"
-                " stopped: no deletion reaches that any more"
+                f"{obstacle.text}. No deletion reaches this server any more, so stop it and destroy"
+                " its data directory, even if you have moved that aside"
             )
 
     @staticmethod

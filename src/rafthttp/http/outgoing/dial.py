@@ -125,7 +125,7 @@ async def connect(
         why = _tls_failure(error, server_hostname or host)
         raise PeerUnreachableError(f"no TLS connection to {address}: {why}") from error
     except (ConnectionResetError, ConnectionAbortedError, BrokenPipeError) as error:
-        why = f": {error}" if context is None else f" during the TLS handshake; {_MAYBE_REFUSED}"
+        why = f": {error}" if context is None else _describe_ended_handshake(context)
         raise PeerUnreachableError(f"{address} closed the connection{why}") from error
     except ConnectionRefusedError as error:
         raise PeerUnreachableError(f"cannot connect to {address}: connection refused") from error
@@ -138,7 +138,22 @@ async def connect(
 _EXPIRED: Final = 10
 _WRONG_NAME: Final = (62, 64)
 _MAYBE_REFUSED: Final = "it may have refused the client certificate, or need one"
+_MAYBE_STOPPED: Final = "it may have stopped"
+_STOPPED_OR_REFUSED: Final = f"{_MAYBE_STOPPED}, or else it needs another client certificate"
 _NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
+
+
+class UnconfirmedCloseError(ConnectionResetError):
+    """A TLS connection has ended before its server showed that it accepts this client."""
+
+
+def _describe_ended_handshake(context: ssl.SSLContext) -> str:
+    """Only before TLS 1.3 does a server check the client certificate within the handshake."""
+    has_tls_1_3 = context.maximum_version in (
+        ssl.TLSVersion.MAXIMUM_SUPPORTED,
+        ssl.TLSVersion.TLSv1_3,
+    )
+    return f" during the TLS handshake; {_MAYBE_STOPPED if has_tls_1_3 else _STOPPED_OR_REFUSED}"
 
 
 def _tls_failure(error: ssl.SSLError, name: str) -> str:
@@ -151,20 +166,41 @@ def _tls_failure(error: ssl.SSLError, name: str) -> str:
         return f"its certificate is not trusted ({error.verify_message})"
     if error.reason in _NOT_TLS:
         return "the server at this port does not speak TLS: use TLS on both sides, or on neither"
-    if "ALERT" in (error.reason or "") or "EOF" in (error.reason or ""):
+    if is_alert(error):
         return f"it broke off the handshake ({error.reason}); {_MAYBE_REFUSED}"
+    if "EOF" in (error.reason or ""):
+        return f"it broke off the handshake ({error.reason}); {_MAYBE_STOPPED}"
     return str(error.reason or error)
 
 
-def early_close_text(error: Exception | None, *, is_tls: bool) -> str:
-    """Say why a connection ended before its response.
+def is_alert(error: BaseException | None) -> bool:
+    """Return whether the peer has ended a TLS connection on purpose, and has named a reason."""
+    return isinstance(error, ssl.SSLError) and "ALERT" in (getattr(error, "reason", None) or "")
+
+
+def explain_early_close(error: Exception | None, tls: ssl.SSLObject | None) -> ConnectionResetError:
+    """Return the error for a connection that has ended before its response."""
+    if tls is None:
+        if error is not None:
+            return ConnectionResetError(f"the connection broke before the response: {error}")
+        return ConnectionResetError("the peer closed the connection without a response")
+    why = "" if error is None else f" ({getattr(error, 'reason', None) or error})"
+    text = f"the peer closed the TLS connection without a response{why}"
+    if _has_accepted_client(tls):
+        return ConnectionResetError(f"{text}; {_MAYBE_STOPPED}")
+    cause = _MAYBE_REFUSED if is_alert(error) else _STOPPED_OR_REFUSED
+    return UnconfirmedCloseError(f"{text}; {cause}")
+
+
+def _has_accepted_client(tls: ssl.SSLObject) -> bool:
+    """Return whether the server has certainly accepted this side's certificate, or needs none.
 
     In TLS 1.3, the client has finished its handshake when the server checks the client certificate.
-    So a refused certificate looks like any end of the connection (RFC 8446 §4.4.2.4, §6.2).
+    So a refusal can look like any end of the connection (RFC 8446 §4.4.2.4, §6.2). But servers send
+    a session ticket once that check has passed (§4.6.1).
     """
-    if is_tls:
-        why = "" if error is None else f" ({getattr(error, 'reason', None) or error})"
-        return f"the peer closed the TLS connection without a response{why}; {_MAYBE_REFUSED}"
-    if error is not None:
-        return f"the connection broke before the response: {error}"
-    return "the peer closed the connection without a response"
+    cipher = tls.cipher()  # unlike `version`, it is still known after an error
+    if cipher is not None and cipher[1] != "TLSv1.3":
+        return True
+    session = tls.session
+    return session is not None and session.has_ticket

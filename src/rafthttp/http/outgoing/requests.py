@@ -230,7 +230,7 @@ class MemberClient:
             proof = self._sign(address, receiver_id, stream.client, "GET", query, headers)
             target = f"{self.path}?{query}" if query else self.path
             handshake = handshake_type(target, headers + proof)
-            receiver = HandshakeReceiver(handshake, is_tls=stream.is_tls)
+            receiver = HandshakeReceiver(handshake, stream.ssl_object)
             stream.start_handshake(receiver)
             stream.write(handshake.request())
             try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 import struct
 import sys
 from collections import deque
@@ -219,7 +220,12 @@ class TransportStream(asyncio.Protocol):
     @property
     def is_tls(self) -> bool:
         """Whether the connection uses TLS."""
-        return _extra_info(self.transport, "ssl_object") is not None
+        return self.ssl_object is not None
+
+    @property
+    def ssl_object(self) -> ssl.SSLObject | None:
+        """The TLS state of the connection. None without TLS, and perhaps after the end."""
+        return cast("ssl.SSLObject | None", _extra_info(self.transport, "ssl_object"))
 
     @property
     def is_closing(self) -> bool:

@@ -11,11 +11,10 @@ from typing import Final
 
 from rafthttp.raft.errors import HandshakeError
 
-HANDSHAKE_FAILED: Final = (
-    "The TLS handshake with %s failed: %s. If that is a member or a client, compare the TLS"
-    " settings of both sides."
-)
+HANDSHAKE_FAILED: Final = "The TLS handshake with %s failed: %s."
 """The warning, for the peer's address and the error of `accept_tls`."""
+
+_COMPARE: Final = "If that is a member or a client, compare the TLS settings of both sides"
 
 _HANDSHAKE_RECORD: Final = b"\x16"
 """The first byte of a TLS connection (RFC 8446 §5.1)."""
@@ -47,11 +46,11 @@ async def accept_tls(
         await loop.connect_accepted_socket(make_protocol, connection, ssl=context)
     except OSError as error:
         if first_byte != _HANDSHAKE_RECORD:
-            cause = f"the connection began with {first_byte!r}, which is not TLS"
+            cause = f"the connection began with {first_byte!r}, which is not TLS. {_COMPARE}"
         elif isinstance(error, ssl.SSLError):
-            cause = str(error)
-        else:
-            cause = "the peer did not complete it, and may have refused this server's certificate"
+            cause = f"{error}. {_COMPARE}"
+        else:  # asyncio's clients send no alert, so only they know whether they have refused
+            cause = "the peer did not complete it. Unless it has just stopped, its own log says why"
         raise HandshakeError(cause) from error
 
 

@@ -42,6 +42,21 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within 4 hours"
           description: Free space, and check that snapshots succeed.
 
+      - alert: RaftCertificateExpires
+        expr: raft_tls_warning_timestamp_seconds <= time()
+        labels: {severity: warning}
+        annotations:
+          summary: "The TLS {{ $labels.kind }} of {{ $labels.instance }} expires soon, or has expired"
+          description: Renew it. The dashboard has the date.
+
+      - alert: RaftCertificateRefused
+        expr: raft_tls_failing_peers > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot make new TLS connections to other members"
+          description: Open connections go on. Repair the member that the dashboard names, and restart no other one.
+
       - alert: RaftLeaderChangesOften
         expr: sum by (job) (increase(raft_state_total{state="leader",reason!="told_to_campaign"}[15m])) >= 3
         labels: {severity: warning}

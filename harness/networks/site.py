@@ -99,10 +99,10 @@ class Site:
         assert program.wait(TIMEOUT_SECONDS) == 0, program.output()
         return program.output()
 
-    def start_member(self, host: int, listen: str | None = None) -> Program:
+    def start_member(self, host: int, listen: str | None = None, **variables: str) -> Program:
         """Start `rafthttp member`. Behind a proxy, `listen` is not its address."""
         arguments = ["rafthttp", "member", "--listen", listen or self.namespaces.listen(host)]
-        return self.start_module(host, *arguments, **self._member_variables(host))
+        return self.start_module(host, *arguments, **self._member_variables(host), **variables)
 
     def start_uvicorn(self, host: int) -> Program:
         """Start a member as a node inside plain uvicorn."""

@@ -51,6 +51,26 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftCertificateExpires
+    interval: 1m
+    input_series:
+      - {series: 'raft_tls_warning_timestamp_seconds{job="bad",kind="authority"}', values: '3500x90'}
+      - {series: 'raft_tls_warning_timestamp_seconds{job="good",kind="authority"}', values: '3700x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCertificateExpires",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftCertificateRefused
+    interval: 1m
+    input_series:
+      - {series: 'raft_tls_failing_peers{job="bad"}', values: '0x50 1x40'}
+      - {series: 'raft_tls_failing_peers{job="good"}', values: '0x58 1x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCertificateRefused",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftLeaderChangesOften
     interval: 1m
     input_series:

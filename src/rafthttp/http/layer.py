@@ -239,6 +239,15 @@ class Layer:
         return await self._client.introduce(address, timeout)
 
     @hides_variables
+    async def try_connection(self, address: ServerAddress, timeout: Duration) -> None:
+        """Send a request that changes nothing to a member, on a new connection.
+
+        Raises:
+            PeerUnreachableError: No member has responded.
+        """
+        await self._client.identify(address, seconds_of(timeout, "timeout"))
+
+    @hides_variables
     async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: Duration) -> str:
         """Ask which process proves this id at an address now; return "" if none does."""
         timeout = seconds_of(timeout, "timeout")

@@ -19,6 +19,7 @@ from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import new_secret
+from rafthttp.http.validation import split_address
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.connections import Connections
 from rafthttp.member.copies.own_copy import OwnCopy
@@ -28,6 +29,7 @@ from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.hand_over import closes_silent_connections
 from rafthttp.member.links.spare_streams import SpareStreams
+from rafthttp.member.links.tls_trials import TlsTrials
 from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot, AutopilotConfig
 from rafthttp.member.membership.discovery import ServerCheck
@@ -248,7 +250,8 @@ class Assembly:
         address = settings.address or NO_ADDRESS
         stack.push_async_callback(tasks.close)
         if settings.tls is not None:
-            tasks.keep("follows the certificate files", settings.tls.follow)
+            host = None if settings.address is None else split_address(settings.address)[0]
+            tasks.keep("follows the certificate files", partial(settings.tls.follow, host))
         async with AsyncExitStack() as on_failure:
             stores, server_id = await self._open_stores(settings)
             on_failure.callback(stores.close)
@@ -434,6 +437,10 @@ class Assembly:
                 self._owner.arguments.call_timeout,
             )
             typed.calls.hold_read = agreement.reads.wait
+        tls_files = self._owner.settings.tls
+        tls_trials = None
+        if tls_files is not None or self._owner.arguments.connections.scheme == "https":
+            tls_trials = TlsTrials(raft, layer, transport.address_of, tasks)
         reporter = Reporter(
             raft,
             self._get_contacts,
@@ -442,6 +449,8 @@ class Assembly:
             self._data_dir,
             lambda: typed is not None and typed.fsm.rules.is_format_1,
             None if agreement is None else agreement.hold,
+            tls_files,
+            tls_trials,
         )
         monitor = Monitor(raft, layer, transport.address_of, reporter, tasks, self._features)
         trials = LinkTrials(raft, layer, transport.address_of, reporter.stall.note_commit)

@@ -28,6 +28,7 @@ from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
+from rafthttp.member.monitoring.certificate_ends import warn_of_ends
 from rafthttp.member.monitoring.lag_watch import watch_lag
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.poll import Monitor
@@ -280,6 +281,12 @@ class NodeParts:
         tasks.keep("measures its lag", partial(watch_lag, self.raft, self.monitor), is_needed=False)
         tasks.keep("chooses its successor", self.succession.run, is_needed=False)
         tasks.keep("watches its links", self.succession.watch_links, is_needed=False)
+        if (tls_trials := self.monitor.reporter.tls_trials) is not None:
+            stack.push_async_callback(tls_trials.close)
+            tasks.keep("tries its TLS links", tls_trials.run, is_needed=False)
+        if (tls_files := self.monitor.reporter.tls_files) is not None:
+            warn = partial(warn_of_ends, self.raft.id, tls_files)
+            tasks.keep("watches the end of its certificate", warn, is_needed=False)
         ping = partial(ping_leader, self.raft, self.leader_client, self.succession.dial_watch)
         tasks.keep("pings the leader", ping, is_needed=False)
         report = partial(report_stuck_calls, self.raft, self.leader_client.calls, self.link_trials)

@@ -30,6 +30,7 @@ from rafthttp.member.monitoring.verdicts import (
     is_busy,
     judge_member,
     rank_successors,
+    with_tls_fault,
     with_verdicts,
 )
 from rafthttp.raft.errors import RaftError
@@ -158,10 +159,13 @@ class Succession:
     def _judge(self, contacts: ClusterHealth) -> dict[ServerID, Verdict]:
         raft = self._raft
         reports = self._monitor.reports_in_term() | {raft.id: self._monitor.reporter.conditions()}
-        return {
-            server.id: judge_member(server, reports.get(server.id), raft.id, contacts)
-            for server in raft.get_configuration().configuration
-        }
+        tls = self._monitor.find_tls_faults()
+        verdicts = {}
+        for server in raft.get_configuration().configuration:
+            report = reports.get(server.id)
+            verdict = judge_member(server, report, raft.id, contacts)
+            verdicts[server.id] = with_tls_fault(verdict, server.id, report, tls)
+        return verdicts
 
     def _rank(self) -> list[Server]:
         """Give the server the ranks. Return the other voters that can serve, the best first."""

@@ -140,6 +140,7 @@ async def check_handshakes(port, caplog):
     await until(lambda: "UNKNOWN_CA" in caplog.text)
     await send_and_leave(port, b"\x16\x03")
     await until(lambda: "the peer did not complete it" in caplog.text)
+    assert "certificate" not in caplog.messages[-1]  # a peer that restarts does the same
     for _ in range(2 * BURST_LINES):
         await send_and_leave(port, GET)
     assert "The TLS handshake with 127.0.0.1:" in caplog.text

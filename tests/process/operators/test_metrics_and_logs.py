@@ -32,6 +32,8 @@ REFERENCE = "docs/reference/metrics-and-logs.md"
 TOKEN = "a-token-for-prometheus"
 # No log is damaged in this night. test_unreadable.py and test_reachability.py check these rows.
 DAMAGE_EVENTS = ("log_unreadable", "peer_lost_entries")
+# This cluster has no TLS. test_tls_trials.py checks these metrics.
+TLS_METRICS = "raft_tls_"
 
 
 def rows(page: str) -> list[list[str]]:
@@ -119,9 +121,11 @@ def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) ->
             name: kind
             for name, kind, meaning, _ in documented
             if (node is leader or "Leader only" not in meaning) and "name" not in name
+            if not name.startswith(TLS_METRICS)
         }
     # This service has no jobs, locks, queues or cached keys; other tests have the metrics by name.
     exported = [*values(servers, leader), *(row[0][5:] for row in documented if "name" in row[0])]
+    exported += [row[0][5:] for row in documented if row[0].startswith(TLS_METRICS)]
     for file in ("deploy/alerts.yml", "deploy/grafana.json"):
         named = set(re.findall(r"\braft_(\w+)", (ROOT / file).read_text()))
         assert set() < named <= {name.partition("{")[0] for name in exported}
@@ -185,7 +189,8 @@ def test_prometheus_has_data_for_every_panel_of_grafana(servers: ServeCluster) -
 
         for target in (target for panel in panels for target in panel["targets"]):
             query = target["expr"].replace("$job", "orders").replace("$__rate_interval", "1m")
-            wait_until(partial(has_data, query), query)
+            if TLS_METRICS not in query:
+                wait_until(partial(has_data, query), query)
 
 
 def lose_the_leader_and_its_data(cluster: ServeCluster) -> None:

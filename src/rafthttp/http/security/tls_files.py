@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Final, Self
 
 from rafthttp.http.security import secret_files
+from rafthttp.http.security.certificates import read_certificates
+from rafthttp.http.security.renewal import LoadedFiles, find_regression
 from rafthttp.interpreter.secrecy import SecretBytes, hides_variables
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
@@ -48,8 +50,10 @@ class TLSFiles:
         if (cert is None) != (key is None):
             raise ConfigError("a TLS certificate and its key go together: give both")
         self.cert, self.key, self.ca = _expanded(cert), _expanded(key), _expanded(ca)
+        self._host: str | None = None
+        self._renewal_error: str | None = None
         self._content = self._read()
-        self.client, self.server = self._contexts()
+        self._use(self._load())
 
     @classmethod
     @hides_variables
@@ -65,31 +69,60 @@ class TLSFiles:
         )
         return cls(cert=cert, key=key, ca=ca) if cert or key or ca else None
 
-    async def follow(self) -> None:
+    async def follow(self, host: str | None = None) -> None:
         """Use changed files for new connections, within 5 s. Runs until it is cancelled.
 
-        Files that cannot be used leave the old ones in use, and are logged once.
+        Files that cannot be loaded, or that fail where the old ones work, leave the old ones in
+        use, and are logged once. They are used as soon as they work, or the old ones have expired.
+
+        Args:
+            host: The others reach this server by this name. Leave it out for a client.
         """
-        refused: list[bytes] = []
+        self._host = host or self._host  # a client may follow the files of its node, too
+        last_content = self._content
+        renewed: LoadedFiles | None = None
         while True:
             await asyncio.sleep(secret_files.FOLLOW_SECONDS)
             content = await asyncio.to_thread(self._read)
-            if content in (self._content, refused):
+            if content == self._content:
+                last_content = content
+                self._renewal_error = None
                 continue
-            try:
-                self.client, self.server = await asyncio.to_thread(self._contexts)
-            except ConfigError as error:
-                refused = content
-                _log.error("%s; the previous certificate stays in use", error)
-            else:
+            if content != last_content:
+                last_content = content
+                self._renewal_error = None
+                try:
+                    renewed = await asyncio.to_thread(self._load)
+                except ConfigError as error:
+                    renewed = None
+                    self._refuse(str(error))
+            if renewed is None:
+                continue
+            fault = await asyncio.to_thread(find_regression, self._loaded, renewed, self._host)
+            if fault is None:
                 self._content = content
+                self._use(renewed)
                 _log.info("new connections use the changed certificate %s", self.cert or self.ca)
+            else:
+                paths = " and ".join(str(path) for path in (self.cert, self.ca) if path)
+                self._refuse(f"cannot use {paths}: {fault}")
 
     def make_client_context(self) -> ssl.SSLContext:
         """Return a context like `client` that the caller may change, or raise `ConfigError`."""
         context = self._context(ssl.Purpose.SERVER_AUTH)
         self._load_certificate(context)
         return context
+
+    def _use(self, loaded: LoadedFiles) -> None:
+        self._loaded = loaded
+        self._renewal_error = None
+        self.client = loaded.client
+        self.server = loaded.server
+
+    def _refuse(self, reason: str) -> None:
+        if reason != self._renewal_error:
+            _log.error("%s; the previous certificate stays in use", reason)
+        self._renewal_error = reason
 
     def _read(self) -> list[bytes]:
         """Return what is in the files now; nothing for one that cannot be read."""
@@ -101,24 +134,30 @@ class TLSFiles:
                 content.append(b"")
         return content
 
-    def _contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
-        for path, content in zip((self.cert, self.key, self.ca), self._read(), strict=True):
+    def _load(self) -> LoadedFiles:
+        contents = self._read()
+        for path, content in zip((self.cert, self.key, self.ca), contents, strict=True):
             if not encoding_of(content).startswith("utf-8"):
                 raise ConfigError(
                     f"{path} is UTF-16 or binary, which OpenSSL cannot read as PEM; save it as"
                     " ASCII or UTF-8"
                 )
         client = self.make_client_context()
+        chain = read_certificates(contents[0])
+        trusted = read_certificates(contents[2])
         if self.cert is None or self.key is None:
-            return client, None
+            return LoadedFiles(client, None, None, chain, trusted)
+        nameless_client = None
         server = self._context(ssl.Purpose.CLIENT_AUTH)
         if self.ca is not None:
             server.verify_mode = ssl.CERT_REQUIRED
+            nameless_client = self.make_client_context()
+            nameless_client.check_hostname = False
         self._load_certificate(server)
         key = Path(self.key)
         with suppress(OSError):  # it may be replaced at this moment
             secret_files.warn_if_readable(key, key.stat().st_mode & 0o777)
-        return client, server
+        return LoadedFiles(client, server, nameless_client, chain, trusted)
 
     def _load_certificate(self, context: ssl.SSLContext) -> None:
         if self.cert is None:
@@ -138,6 +177,11 @@ class TLSFiles:
             raise ConfigError(f"cannot use the authority {self.ca}: {_reason(error)}") from None
         context.set_alpn_protocols(["http/1.1"])  # other versions have no upgrade
         return context
+
+
+def files_in_use(files: TLSFiles) -> tuple[LoadedFiles, str | None]:
+    """Return what new connections use, and why they do not use the changed files, if so."""
+    return files._loaded, files._renewal_error
 
 
 def _expanded(path: str | Path | None) -> str | Path | None:

@@ -20,17 +20,23 @@ from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
 from rafthttp.features.text import time_text
 from rafthttp.http.drains import DRAIN_EFFECT
+from rafthttp.member.links.tls_trials import TlsLink
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.lost_voters import RECOVERY
+from rafthttp.member.monitoring.certificate_ends import describe_ends
 from rafthttp.member.monitoring.clocks import ClockOffset, describe_wrong_clocks
 from rafthttp.member.monitoring.own_report import ServerReport
+from rafthttp.member.monitoring.tls_faults import TlsFaults
 from rafthttp.member.monitoring.verdicts import (
     Verdict,
     failure_tolerance,
     find_serving_voters,
+    find_sound_voters,
     judge_member,
     judge_unanswered,
+    judge_unasked,
     may_stop,
+    with_tls_fault,
 )
 from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.member.settings import NO_ADDRESS
@@ -47,7 +53,8 @@ class ServerOverview(Struct, frozen=True):
         address: The address is empty for a node that runs alone without one.
         healthy: None if neither the member nor its leader sends reports.
         reason: This says why the member is not healthy, or has a remark about a healthy member.
-        may_stop: Whether a quorum of voters that can serve is left without the member.
+        may_stop: Whether a quorum of voters that can serve, and could connect to each other again,
+            is left without the member.
         lag: The member is this many entries behind the leader.
         last_contact: The member last replied to the leader this many seconds ago.
         answers: If true, `report` is current. Otherwise it is the last one that arrived.
@@ -175,6 +182,7 @@ def make_overview(
     cluster_id: str | None = None,
     obstacle: str | None = None,
     recovery_advice: str = "",
+    tls_links: Mapping[str, Sequence[TlsLink]] | None = None,
 ) -> Overview:
     """Judge a cluster.
 
@@ -188,6 +196,7 @@ def make_overview(
         cluster_id: The overview repeats this id.
         obstacle: If the asked server is not a member, this says why.
         recovery_advice: If the asked server knows that no leader can come, this says what to do.
+        tls_links: These members have tried their links again since they made their reports.
     """
     reports = {
         name: answer.report for name, answer in heard.items() if answer.report and not answer.error
@@ -195,17 +204,23 @@ def make_overview(
     term, leader = _find_leader(reports)
     health = heard[leader].health if leader is not None and leader in reports else None
     contacts = {} if health is None else {server.id: server for server in health.servers}
+    reported_links = {name: report.tls_links for name, report in reports.items()}
+    member_ids = [server.id for server in configuration]
+    tls = TlsFaults({**reported_links, **(tls_links or {})}, member_ids)
     leader_report = None if leader is None else reports.get(leader)
     verdicts: dict[ServerID, Verdict] = {}
     for server in configuration:
         answer = heard[server.id]
-        if answer.error is not None:
-            verdicts[server.id] = judge_unanswered(
+        report = reports.get(server.id)
+        if answer.error is None:
+            verdict = judge_member(server, report, leader, health, leader_report)
+        elif tls.is_broken(asked, server.id) and tls.describe(server.id) is None:
+            verdict = judge_unasked(server, asked, leader, health, tls)
+        else:
+            verdict = judge_unanswered(
                 server, answer.error, health, has_timed_out=answer.has_timed_out
             )
-        else:
-            report = reports.get(server.id)
-            verdicts[server.id] = judge_member(server, report, leader, health, leader_report)
+        verdicts[server.id] = with_tls_fault(verdict, server.id, report, tls)
     serving = find_serving_voters(configuration, verdicts)
     servers: list[ServerOverview] = []
     for server in configuration:
@@ -219,7 +234,7 @@ def make_overview(
                 server.suffrage.name.lower(),
                 verdict.is_healthy,
                 verdict.reason,
-                may_stop=may_stop(server.id, configuration, serving),
+                may_stop=may_stop(server.id, configuration, serving, tls),
                 lag=None if contact is None or contact.last_contact is None else contact.lag,
                 last_contact=None if contact is None else contact.last_contact,
                 answers=server.id in reports,
@@ -228,7 +243,8 @@ def make_overview(
                 can_serve=verdict.can_serve,
             )
         )
-    tolerance = failure_tolerance(configuration, serving)
+    sound = find_sound_voters(configuration, verdicts)
+    tolerance = failure_tolerance(configuration, sound)
     healthy = False
     if obstacle is not None:
         headline = f"{asked} is not a member of a cluster"
@@ -240,14 +256,15 @@ def make_overview(
         headline, detail = _describe_missing_leader(asked, configuration, heard)
     else:
         healthy = all(server.healthy is not False for server in servers)
-        state = "healthy" if all(verdicts[voter].is_healthy for voter in serving) else "ready"
-        count_text = f"{len(serving)} of {len(configuration.voters)} voters {state}"
+        state = "healthy" if all(verdicts[voter].is_healthy for voter in sound) else "ready"
+        count_text = f"{len(sound)} of {len(configuration.voters)} voters {state}"
         tolerance_text = f"{tolerance} may fail" if tolerance else "no more may fail"
         detail = f"{leader} leads term {term}. {count_text}; {tolerance_text}."
         if any(report.is_format_1 for report in reports.values()):
             detail += " The state is still stored in format 1."
         headline = _build_headline(servers)
     remarks = [*_describe_releases(reports), *find_wrong_clocks(asked, heard).values()]
+    remarks += _describe_tls_files(reports, unix_now)
     release = _find_newest_release(reports)
     if release.drain_index:
         remarks = [_describe_drain(release), *remarks]
@@ -298,6 +315,17 @@ def find_wrong_clocks(asked: str, heard: Mapping[str, PollResult]) -> dict[str, 
         name: answer.clock for name, answer in heard.items() if answer.clock and not answer.error
     }
     return describe_wrong_clocks(asked, offsets)
+
+
+def _describe_tls_files(reports: Mapping[str, ServerReport], unix_now: float) -> list[str]:
+    """Return sentences about certificates that end, and about renewals that were refused."""
+    files = {name: report.tls for name, report in reports.items() if report.tls is not None}
+    refusals = [
+        f"{name} keeps its previous TLS files until it restarts: {tls.renewal_error}."
+        for name, tls in sorted(files.items())
+        if tls.renewal_error is not None
+    ]
+    return [*describe_ends(files, unix_now), *refusals]
 
 
 def _find_newest_release(reports: Mapping[str, ServerReport]) -> ReleaseReport:

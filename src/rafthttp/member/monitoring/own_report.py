@@ -14,9 +14,12 @@ from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from rafthttp.http.incoming.admission import Conflict
+from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.member.links.dial_watch import DialFault
+from rafthttp.member.links.tls_trials import TlsLink, TlsTrials
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.certificate_ends import TlsReport, report_tls
 from rafthttp.member.monitoring.log_stall import LogStall
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
@@ -74,6 +77,8 @@ class ServerReport(Struct, frozen=True):
         log_error: This says why the server could not read an entry that is still in its log.
         log_error_index: That entry has this index.
         log_conflict: This says which committed entry of the server its leader contradicts.
+        tls: This describes the server's TLS files. It is None without any, and up to release 0.11.
+        tls_links: The server's last trials of new TLS connections had these results.
     """
 
     id: str
@@ -111,6 +116,8 @@ class ServerReport(Struct, frozen=True):
     log_error: str | None = None
     log_error_index: int | None = None
     log_conflict: str | None = None
+    tls: TlsReport | None = None
+    tls_links: tuple[TlsLink, ...] = ()
 
     @property
     def reached_index(self) -> Index:
@@ -136,6 +143,8 @@ class Reporter:
         link_fault: `Succession` sets this field of the reports.
         dial_fault: `Succession` sets this while the server cannot connect to its leader.
         version: The reports name this release of raft-http.
+        tls_files: The server has these files for TLS, if any.
+        tls_trials: This tries new connections to the others. It is None without TLS.
     """
 
     def __init__(
@@ -147,7 +156,11 @@ class Reporter:
         data_dir: PathLike[str] | None,
         is_format_1: Callable[[], bool],
         hold: ReleaseHold | None,
+        tls_files: TLSFiles | None,
+        tls_trials: TlsTrials | None,
     ) -> None:
+        self.tls_files = tls_files
+        self.tls_trials = tls_trials
         self.health = health
         self.version = VERSION
         control = copy_control(raft)
@@ -185,6 +198,7 @@ class Reporter:
             store_logs=times(flushes),
             is_format_1=self._is_format_1(),
             release=None if self._hold is None else self._hold.report(),
+            tls=self.tls_report(),
         )
 
     def conditions(self) -> ServerReport:
@@ -213,10 +227,15 @@ class Reporter:
             "stalled_seconds": self.stall.seconds(),
             "link_fault": self.link_fault,
             "leads_last": leads_last(raft),
+            "tls_links": () if self.tls_trials is None else self.tls_trials.links,
         }
         if (fault := self.dial_fault) is not None:
             fields["link_fault" if fault.is_own else "link_remark"] = fault.text
         return convert(fields, ServerReport)
+
+    def tls_report(self) -> TlsReport | None:
+        """Return the report on the TLS files in use, or None without any."""
+        return None if self.tls_files is None else report_tls(self.tls_files, time.time())
 
     def disk_free_bytes(self) -> int | None:
         """Return the free space. A local file system knows it without waiting for the disk."""

@@ -20,6 +20,7 @@ import msgspec
 from rafthttp.features.feature import Counts, Features, no_counts
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.member.links.tls_trials import PERIOD_SECONDS, TlsLink
 from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.clocks import ClockOffset
@@ -31,6 +32,7 @@ from rafthttp.member.monitoring.overview import (
     with_summaries,
 )
 from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS, Reporter, ServerReport
+from rafthttp.member.monitoring.tls_faults import TlsFaults
 from rafthttp.raft.errors import RaftHttpError, ShutdownError, is_caused_by
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
@@ -231,6 +233,21 @@ class Monitor:
             if (heard.report.term, heard.report.leader) == (raft.current_term, leader.id)
         }
 
+    def find_tls_faults(self) -> TlsFaults:
+        """Return what this member knows of new TLS connections, without asking anybody."""
+        oldest = time.monotonic() - 2 * PERIOD_SECONDS
+        links = {
+            str(member): heard.report.tls_links
+            for member, heard in self._latest.items()
+            if heard.report is not None and heard.time > oldest
+        }
+        members = [member.id for member in self._raft.get_configuration().configuration]
+        return TlsFaults(links | self._get_current_tls_links(), members)
+
+    def _get_current_tls_links(self) -> dict[str, tuple[TlsLink, ...]]:
+        trials = self.reporter.tls_trials
+        return {} if trials is None else trials.current_answers() | {self._raft.id: trials.links}
+
     def find_leading_last(self) -> set[ServerID]:
         """Return the members that lead last. Old reports count, as their new ones come late."""
         latest = self._latest.items()
@@ -284,7 +301,10 @@ class Monitor:
         raft = self._raft
         configuration = raft.get_configuration().configuration
         others = [member for member in configuration if member.id != raft.id]
-        await self.ask(others, wait_seconds)
+        if (trials := self.reporter.tls_trials) is None:
+            await self.ask(others, wait_seconds)
+        else:
+            await asyncio.gather(self.ask(others, wait_seconds), trials.try_all(wait_seconds))
         now = time.monotonic()
         self._heard = {
             other.id: self._heard.get(other.id, PollResult(time=_LONG_AGO)) for other in others
@@ -309,6 +329,7 @@ class Monitor:
             cluster_id=self._layer.cluster_id,
             obstacle=obstacle,
             recovery_advice=recovery_advice,
+            tls_links=self._get_current_tls_links(),
         )
 
     def _start_request(self, member: Leader) -> asyncio.Task[None]:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from rafthttp.member.membership.health import ClusterHealth, ServerHealth
 from rafthttp.member.monitoring.own_report import ServerReport
+from rafthttp.member.monitoring.tls_faults import TlsFaults
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.raft.runtime.commands.apply_thread import STALLED_SECONDS
 from rafthttp.raft.types import Configuration, Server, ServerID, Suffrage
@@ -44,11 +45,14 @@ class Verdict(NamedTuple):
             to have. None if neither the member nor its leader sends reports.
         is_healthy: Whether it can serve, and nothing else needs an operator's attention.
         reason: This says why it is not healthy, or has a remark about a healthy member.
+        can_connect: False if new TLS connections between it and others fail by its fault. It may
+            still serve over the open ones, so its probes do not fail.
     """
 
     can_serve: bool | None
     is_healthy: bool | None
     reason: str | None = None
+    can_connect: bool = True
 
     @classmethod
     def unfit(cls, reason: str) -> Verdict:
@@ -135,6 +139,29 @@ def judge_member(
     return Verdict(can_serve=True, is_healthy=True, reason=report.link_remark or remark)
 
 
+def judge_unasked(
+    server: Server, asked: str, leader: str | None, health: ClusterHealth | None, tls: TlsFaults
+) -> Verdict:
+    """Judge a member whose report has not arrived because of the TLS files of the asked one."""
+    reason = f"{asked} cannot connect to it, so ask another member"
+    if not tls.is_reached(server.id):
+        return Verdict(can_serve=None, is_healthy=None, reason=reason)
+    verdict = judge_member(server, None, leader, health)
+    return verdict if verdict.can_serve is False else verdict._replace(reason=reason)
+
+
+def with_tls_fault(
+    verdict: Verdict, member: str, report: ServerReport | None, tls: TlsFaults
+) -> Verdict:
+    """Correct the verdict on a member if new connections fail by its fault."""
+    files = None if report is None else report.tls
+    fault = tls.describe(member, lacks_client_auth=files is not None and files.lacks_client_auth)
+    if fault is None:
+        return verdict
+    reason = f"{fault}. Also: {verdict.reason}" if verdict.is_healthy is False else fault
+    return Verdict(verdict.can_serve, is_healthy=False, reason=reason, can_connect=False)
+
+
 def find_serving_voters(
     configuration: Configuration, verdicts: Mapping[ServerID, Verdict]
 ) -> set[ServerID]:
@@ -142,10 +169,20 @@ def find_serving_voters(
     return {voter.id for voter in configuration.voters if verdicts[voter.id].can_serve}
 
 
-def may_stop(member: ServerID, configuration: Configuration, serving: Collection[ServerID]) -> bool:
-    """Return whether the voters in `serving` are a quorum without this member, if it votes."""
-    other_count = sum(voter != member for voter in serving)
-    return not configuration.has_vote(member) or other_count >= configuration.quorum_size
+def find_sound_voters(
+    configuration: Configuration, verdicts: Mapping[ServerID, Verdict]
+) -> set[ServerID]:
+    """Return the voters that can serve, and could also connect to each other again."""
+    serving = find_serving_voters(configuration, verdicts)
+    return {voter for voter in serving if verdicts[voter].can_connect}
+
+
+def may_stop(
+    member: ServerID, configuration: Configuration, serving: Collection[ServerID], tls: TlsFaults
+) -> bool:
+    """Return whether `serving` has a quorum without this member that could connect again."""
+    others = [voter for voter in serving if voter != member]
+    return not configuration.has_vote(member) or tls.can_connect(others, configuration.quorum_size)
 
 
 def failure_tolerance(configuration: Configuration, serving: Collection[ServerID]) -> int:
@@ -162,15 +199,16 @@ def with_verdicts(
     """
     servers = tuple(
         server
-        if verdicts[server.id].can_serve or server.suffrage is Suffrage.STAGING
+        if (verdicts[server.id].can_serve and verdicts[server.id].can_connect)
+        or server.suffrage is Suffrage.STAGING
         else replace(server, healthy=False, stable_for=None)
         for server in health.servers
     )
-    serving = find_serving_voters(configuration, verdicts)
+    sound = find_sound_voters(configuration, verdicts)
     return replace(
         health,
         healthy=health.healthy and all(server.healthy for server in servers),
-        failure_tolerance=failure_tolerance(configuration, serving),
+        failure_tolerance=failure_tolerance(configuration, sound),
         servers=servers,
     )
 
@@ -191,6 +229,7 @@ def rank_successors(
             is_overtaken = report.reached_index < min(report.commit_index, best_index)
         drawbacks[member] = (
             not verdict.can_serve,
+            not verdict.can_connect,
             report is not None and report.log_error is not None,
             member in leading_last,
             delay if delay >= _USUAL_DELAY_SECONDS else 0.0,

@@ -101,7 +101,7 @@ def plain_metrics(parts: NodeParts) -> list[_PlainMetric]:
 
 
 def _metrics(parts: NodeParts) -> list[Metric]:
-    sources = _gauges, _leader_gauges, _counters, _features
+    sources = _gauges, _tls_gauges, _leader_gauges, _counters, _features
     return [metric for source in sources for metric in source(parts)]
 
 
@@ -145,6 +145,21 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         if value is not None:
             yield GaugeMetricFamily(f"raft_{name}", text, value)
     yield _gauge("build_info", "The release of raft-http.", "version", {reporter.version: 1})
+
+
+def _tls_gauges(parts: NodeParts) -> Iterator[Metric]:
+    reporter = parts.monitor.reporter
+    if reporter.tls_trials is not None:
+        failing_count = sum(not link.works for link in reporter.tls_trials.links)
+        text = "Members to which a new connection fails because of a certificate."
+        yield GaugeMetricFamily("raft_tls_failing_peers", text, failing_count)
+    report = reporter.tls_report()
+    if report is None or not report.validities:
+        return
+    ends = {kind: validity.ends_at for kind, validity in report.validities.items()}
+    warnings = {kind: validity.warns_at for kind, validity in report.validities.items()}
+    yield _gauge("tls_expiry_timestamp_seconds", "When the certificate ends.", "kind", ends)
+    yield _gauge("tls_warning_timestamp_seconds", "When its renewal is overdue.", "kind", warnings)
 
 
 def _leader_gauges(parts: NodeParts) -> Iterator[Metric]:

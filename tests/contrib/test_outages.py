@@ -55,7 +55,7 @@ async def test_a_lost_quorum_ends_calls_refuses_new_ones_and_spares_stale_reads(
             caches.on_loop.get("k"),
             return_exceptions=True,
         )
-        assert "no member has a leader" in str(write)
+        assert "no leader is known" in str(write)
         assert (write.outcome, read.outcome) == (Outcome.UNKNOWN, Outcome.DEFINITE)
         with pytest.raises(TimedOutError, match="does not wait") as refused:
             caches.blocking.set("k", 3)  # it would block the member's loop if it were sent

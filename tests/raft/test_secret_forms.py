@@ -38,3 +38,9 @@ def test_the_ids_of_clusters_stay_although_they_look_random():
     text = f"a backup of the cluster {old}, and this is {new}"
     assert hide_secrets(text) == text
     assert old not in hide_secrets(f"cannot read {old}")
+
+
+def test_the_id_of_a_recovered_cluster_stays_although_it_is_no_uuid():
+    text = f"this server belongs to the cluster {'0f' * 16}, you to {'1e' * 16}"
+    assert hide_secrets(text) == text
+    assert "0f" * 16 not in hide_secrets(f"the cluster cannot read {'0f' * 16}")

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from rafthttp.http.drains import DRAIN_EFFECT
+from rafthttp.member.membership.refusals import advise_on_disks
 from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.state.encoding.schema import sources_differ
 
@@ -53,7 +54,7 @@ def judge_progress(overview: Mapping[str, Any]) -> Progress:
             library = f"raft-http {own['version']}"
             release = f"release {report.program} with {library}" if report.program else library
             members_by_release.setdefault(release, []).append(name)
-            if cause := own.get("failure") or own.get("withheld"):
+            if cause := _describe_unusable_state(name, own):
                 missing.append(f"{name} cannot use its state: {cause}")
             if report.has_other_workers:
                 missing.append(
@@ -64,7 +65,7 @@ def judge_progress(overview: Mapping[str, Any]) -> Progress:
         f"{release} on {', '.join(names)}" for release, names in members_by_release.items()
     )
     if overview["leader"] not in reports:
-        missing.append("no leader reports its release")
+        missing.append(_describe_missing_leader(overview))
     if _releases_differ(list(reports.values())):
         missing.append("the members run different releases")
     paused = [name for name, report in reports.items() if report.pause_index]
@@ -97,6 +98,21 @@ def _advise_on_pause(leader: ReleaseReport) -> str:
         f"{_PAUSED}, and no new release is there: deploy one. After a rollback, or if the release"
         f" has changed nothing that needs an activation, run {_RESUME}"
     )
+
+
+def _describe_unusable_state(name: str, report: Mapping[str, Any]) -> str | None:
+    """Return why a member has stopped or withholds its copy, or None."""
+    cause: str | None = report.get("failure") or report.get("withheld")
+    if name in report.get("failed_disks", ()):
+        return f"{cause}. {advise_on_disks([name])}"
+    return cause
+
+
+def _describe_missing_leader(overview: Mapping[str, Any]) -> str:
+    """Say that no leader reports its release, and why there is none, if that is the cause."""
+    text = "no leader reports its release"
+    detail = overview.get("detail") if overview["leader"] is None else None
+    return f"{text}: {detail.removesuffix('.')}" if detail else text
 
 
 def _releases_differ(reports: list[ReleaseReport]) -> bool:

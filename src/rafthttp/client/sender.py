@@ -68,6 +68,7 @@ from rafthttp.raft.errors import (
     PausedError,
     RaftError,
     RaftHttpError,
+    TimedOutError,
     is_caused_by,
 )
 from rafthttp.raft.types import ServerAddress
@@ -208,6 +209,8 @@ class Sender:
         self.traffic = Traffic(self.timeout, self._pools)
         self.direct_calls: set[Sendable] = set()
         self._repetition_budget = asyncio.Semaphore(_REPEATING_MAX)
+        self._opening_failures = 0
+        self._why_not_opened = ""
         self._opening = asyncio.Lock()
         self._patient_opening = asyncio.Lock()
         self._has_local_answer = asyncio.Event()
@@ -367,11 +370,20 @@ class Sender:
         """Give a command the next number. Open a session if there is none."""
         # Calls before this one have earlier deadlines. Those that await a restart have their own
         # lock, so that they do not hold up a call that must fail fast.
+        failures_before = self._opening_failures
         async with self._patient_opening if pending.patience.awaits_restart else self._opening:
             while (number := self.numbering.begin_for(pending.call)) is None:
                 session_before = self.numbering.session
                 seconds = pending.deadline - time.monotonic()
-                key = await self.send(Open(), seconds, patience=pending.patience)
+                try:
+                    key = await self.send(Open(), seconds, patience=pending.patience)
+                except TimedOutError as error:
+                    if self._opening_failures > failures_before and seconds < self.timeout / 2:
+                        # The call before this one has had the time to hear the members' reasons.
+                        error.args = (self._why_not_opened,)
+                    self._opening_failures += 1
+                    self._why_not_opened = str(error)
+                    raise
                 if self.numbering.session is session_before:
                     self.numbering.session = ClientSession(key)
         return number

@@ -34,7 +34,6 @@ from rafthttp.client.sender import Sender
 from rafthttp.contrib.reports import host_outage
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.raft.errors import (
-    ForwardError,
     Outcome,
     OverloadedError,
     RaftError,
@@ -232,14 +231,11 @@ class Outage:
 
 
 def _describe_cause(errors: dict[ServerAddress, RaftError]) -> str:
-    """List the errors of a probe. Only a member that answers can say that it has no leader."""
-    reasons = [
+    """List the errors of a probe. Each member that answers says itself why it has no leader."""
+    return "; ".join(
         str(error) if address in str(error) else f"{address}: {error}"
         for address, error in errors.items()
-    ]
-    if not all(isinstance(error, ForwardError | ShutdownError) for error in errors.values()):
-        reasons.append("of those that answer, no member has a leader")
-    return "; ".join(reasons)
+    )
 
 
 def _expects_member(sender: Sender) -> bool:

@@ -51,7 +51,14 @@ from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stor
 from rafthttp.member.succession import Succession, is_set_to_lead_last
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, StorageError
-from rafthttp.raft.raft import Raft, copy_control, is_only_voter, leases_of, reads_of
+from rafthttp.raft.raft import (
+    Raft,
+    copy_control,
+    explain_missing_leader,
+    is_only_voter,
+    leases_of,
+    reads_of,
+)
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
@@ -343,6 +350,9 @@ class Assembly:
         owner.publish(parts, stack)
         parts.start_tasks(stack)
         membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
+        explain_missing_leader(raft, parts.why_no_leader)
+        # Two servers that join ask each other, and each would quote the other's last answer.
+        handler.why_no_leader = lambda: "" if membership.asks_to_join else parts.why_no_leader()
 
     async def _open_own_copy(
         self,

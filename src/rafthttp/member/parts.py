@@ -32,7 +32,7 @@ from rafthttp.member.monitoring.certificate_ends import warn_of_ends
 from rafthttp.member.monitoring.lag_watch import watch_lag
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.poll import Monitor
-from rafthttp.member.monitoring.readiness import why_not_healthy, why_not_ready
+from rafthttp.member.monitoring.readiness import why_failed, why_not_healthy, why_not_ready
 from rafthttp.member.monitoring.status_page import status_page
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Standing
@@ -229,6 +229,13 @@ class NodeParts:
                 " joined"
             )
         return None
+
+    def why_no_leader(self) -> str:
+        """Return why this member knows no leader, and what to do; empty during an election.
+
+        Every call, client and command that needs a leader gets this text.
+        """
+        return why_failed(self.raft) or self.membership.why_no_leader
 
     def _why_not_alive(self) -> Obstacle | None:
         failure = self.tasks.failure

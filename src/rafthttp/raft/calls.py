@@ -13,7 +13,7 @@ from rafthttp.raft.errors import (
     RaftError,
     ShutdownError,
     TimedOutError,
-    describe_failure,
+    describe_shutdown,
 )
 from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
 from rafthttp.raft.runtime.driver import Driver
@@ -98,8 +98,7 @@ class CallChecks:
         """
         self.check_loop()
         if self.is_closed:
-            because = "" if self.failure is None else f": {describe_failure(self.failure)}"
-            raise ShutdownError(f"server {self._id} is shut down{because}")
+            raise ShutdownError(describe_shutdown(f"server {self._id}", self.failure))
         if timeout is None:
             return None
         seconds = timeout if isinstance(timeout, float) else seconds_of(timeout, "timeout")

@@ -370,11 +370,13 @@ class PeerUnreachableError(TransportError):
         status: the HTTP status of a response that had no member's signature. It proves nothing.
         secret_mismatch: who answered what, without advice, if that response suggests that the other
             server has another secret.
+        is_of_other_cluster: whether the other server has proved to be a member of another cluster.
     """
 
     never_sent = False
     status: int | None = None
     secret_mismatch: str | None = None
+    is_of_other_cluster = False
 
 
 class RemoteError(TransportError):
@@ -506,6 +508,13 @@ def describe_error(error: BaseException) -> str:
     except Exception:  # noqa: BLE001 - the application's
         text = f"{name}: (its message could not be converted to text)"
     return text.encode("utf-8", "backslashreplace").decode()
+
+
+def describe_shutdown(subject: str, failure: BaseException | None) -> str:
+    """Say that a server is shut down, with the error that has stopped it, if one has."""
+    if failure is None:
+        return f"{subject} is shut down"
+    return f"{subject} must be started again, because it is shut down: {describe_failure(failure)}"
 
 
 def describe_failure(error: BaseException) -> str:

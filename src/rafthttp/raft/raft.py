@@ -22,6 +22,7 @@ from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
 from rafthttp.raft.copy_control import CopyControl
 from rafthttp.raft.errors import (
+    NotLeaderError,
     RaftError,
 )
 from rafthttp.raft.fsm import FSM, check_fsm
@@ -802,6 +803,27 @@ def check_changes_with(raft: Raft, check: members.CheckChange) -> None:
 def call_when_removed(raft: Raft, function: Callable[[], None]) -> None:
     """Call a function when a leader has committed its own removal. It is for this package only."""
     raft._driver.notifier.on_removed = function
+
+
+def explain_missing_leader(raft: Raft, why_no_leader: Callable[[], str]) -> None:
+    """Give each `UnknownLeaderError` a function's text, if any. It is for this package only."""
+    raft._driver.why_no_leader = why_no_leader
+
+
+def not_leader(raft: Raft) -> NotLeaderError:
+    """Return the error of a server that does not lead. It is for this package only."""
+    return raft._driver.not_leader()
+
+
+def with_missing_leader(raft: Raft, text: str) -> str:
+    """Add to a text why no leader is known, if that is more than an election. For this package."""
+    cause = raft._driver.why_no_leader() if raft.leader_with_id() is None else ""
+    return f"{text}. {cause}" if cause else text
+
+
+def failed_disks(raft: Raft) -> list[ServerID]:
+    """Return the members whose disk is known to have failed. It is for this package only."""
+    return raft._driver.failed_disks()
 
 
 def stop_campaigns(raft: Raft) -> None:

@@ -24,6 +24,9 @@ _HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{32,}")
 _OWN_FORM: Final = re.compile(r"[0-9a-f]{64}")
 _CLUSTER_ID: Final = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
 """A random UUID without its hyphens."""
+_RECOVERED_ID: Final = re.compile(r"[0-9a-f]{32}")
+"""The id of a recovered cluster is a hash, so only its place tells it from a secret."""
+_BEFORE_ID: Final = ("cluster ", ", you to ", ", and this is ")
 _READABLE: Final = re.compile(r"[A-Z]?[a-z]{3,}|[/_-]")
 
 
@@ -43,6 +46,8 @@ def _hide_word(match: re.Match[str]) -> str:
     if _OWN_FORM.fullmatch(first_part):
         return match["start"] + HIDDEN + word.removeprefix(first_part)
     if _CLUSTER_ID.fullmatch(word) and "cluster " in match.string[: match.start("word")]:
+        return match[0]
+    if _RECOVERED_ID.fullmatch(word) and match.string.endswith(_BEFORE_ID, 0, match.start("word")):
         return match[0]
     ends_a_key = match.string.endswith(":", 0, match.start())  # such as session:ID
     if not ends_a_key and (_HEXADECIMAL.fullmatch(word) or _is_base64(word)):

@@ -193,6 +193,7 @@ async def test_a_member_that_reaches_all_but_itself_blames_its_port(monkeypatch,
         return "connection refused" if address in closed else introduce(address)
 
     monkeypatch.setattr(find_members, "ask", ask)
+    monkeypatch.setattr(find_members, "failed_disks", lambda _: [])
     raft = SimpleNamespace(
         state=State.FOLLOWER,
         failure=None,

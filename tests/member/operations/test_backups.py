@@ -19,10 +19,14 @@ class Member:
     """A node without a leader, its `Raft` and its store, with one snapshot at entry 7."""
 
     id, cluster_id = "n1", "cluster"
+    _driver = SimpleNamespace(why_no_leader=lambda: "")
 
     def __init__(self, applied_index=7, data=b"state"):
         self.raft, self.applied_index, self.data, self.files = self, applied_index, data, []
         self.meta = SnapshotMeta("1-7-1", 7, 1, (), 1, 5, 1)
+
+    def leader_with_id(self):
+        return None
 
     async def linearizable(self):
         raise UnknownLeaderError("no leader")

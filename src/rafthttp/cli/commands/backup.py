@@ -8,7 +8,7 @@ from argparse import Namespace
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 from rafthttp.cli.asking import SNAPSHOT_SECONDS, add_member_options, administer
 from rafthttp.cli.options import (
@@ -21,6 +21,8 @@ from rafthttp.disk_flush import flush, flush_directory
 from rafthttp.features.text import size_text
 from rafthttp.raft import BackupInfo, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
+
+STALE_ADVICE: Final = "--stale needs no quorum, only a member that has data"
 
 
 def backup_options(parser: Parser) -> None:
@@ -65,7 +67,7 @@ def backup(options: Namespace) -> None:
     except OSError as error:
         raise CommandFailedError(f"cannot write {path}: {error.strerror}") from None
     except CommandFailedError as error:
-        advice = "; --stale needs no quorum" if error.code == ExitCode.NOT_HEALTHY else ""
+        advice = f"; {STALE_ADVICE}" if error.code == ExitCode.NOT_HEALTHY else ""
         raise CommandFailedError(f"{error}. No backup was written{advice}", error.code) from None
     out(f"Wrote {path} ({size_text(path.stat().st_size)}): the state at entry {info.index}")
 

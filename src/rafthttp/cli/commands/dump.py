@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 from rafthttp.admin.dump.snapshot import StoredState
 from rafthttp.admin.dump.writer import JsonWriter
-from rafthttp.cli.commands.backup import add_backup_source, fetch_backup
+from rafthttp.cli.commands.backup import STALE_ADVICE, add_backup_source, fetch_backup
 from rafthttp.cli.commands.inspect import open_backup
 from rafthttp.cli.options import file_path, word
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, writing_to_pipe
@@ -73,7 +73,7 @@ def _open_snapshot(options: Namespace, stack: ExitStack) -> BinaryIO:
     except CommandFailedError as error:
         if error.code != ExitCode.NOT_HEALTHY:
             raise
-        raise CommandFailedError(f"{error}; --stale needs no quorum", error.code) from None
+        raise CommandFailedError(f"{error}; {STALE_ADVICE}", error.code) from None
 
 
 def _choose_fields(state: StoredState, names: list[str] | None) -> list[str]:

@@ -75,6 +75,7 @@ from rafthttp.raft.errors import (
     RaftHttpError,
     RequestRefusedError,
     ShutdownError,
+    UnknownLeaderError,
 )
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
@@ -141,6 +142,7 @@ class Handler:
         first_request_at: The event loop's time at the first request, None before it.
         join_refusal: Why this server adds no others, if it does not.
         failure: Returns the error that has stopped this server, for those who may send requests.
+        why_no_leader: Returns the text for a change that finds no leader, if the cause is known.
         introduction_for_clients: Returns what this server says of itself to a client.
         conflict: Whether a member of another cluster takes this server for one of its own.
         call_streams: Answers the calls that other members forward on streams.
@@ -179,6 +181,7 @@ class Handler:
         self.first_request_at: float | None = None
         self.join_refusal = ""
         self.failure: Callable[[], str | None] = lambda: None
+        self.why_no_leader: Callable[[], str] = lambda: ""
         self.conflict = Conflict()
         self._unchecked: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         """Streams accepted while `cluster_id` was None, with the cluster id that their peer
@@ -523,6 +526,9 @@ class Handler:
                 votes_from = await change.wait()
         except TimeoutError:
             raise self._busy(f"could not {change} in time") from None
+        except UnknownLeaderError as error:
+            explained = UnknownLeaderError(self.why_no_leader() or str(error))
+            raise refusal_of(explained, change, request) from error
         except RaftHttpError as error:
             raise refusal_of(error, change, request) from error
         finally:

@@ -32,7 +32,7 @@ from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.own_endpoint import OwnEndpoint
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.access import HeadersFactory
-from rafthttp.http.streams.handshake import printable
+from rafthttp.http.streams.handshake import REASON_LENGTH_MAX, printable
 from rafthttp.http.validation import (
     parse_address,
     parse_cluster_id,
@@ -66,9 +66,6 @@ OPENING_PAUSE_SECONDS: Final = 0.25
 
 RESPONSE_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest response: a line of text, or a proxy's error page."""
-
-_REASON_LENGTH_MAX: Final = 400
-"""Of a refusal, which may name four members before its advice."""
 
 # For Go, a readmission is a plain leave. That is enough: it removes the server with this id.
 _METHODS: Final = {
@@ -264,7 +261,7 @@ class _RequestedChange:
             response = await self._call(member, deadline)
             if response.status == 200:
                 return self._changed(response, member)
-            reason = printable(response.body, _REASON_LENGTH_MAX)
+            reason = printable(response.body, REASON_LENGTH_MAX)
             text = f"{member} answered {response.status}{': ' if reason else ''}{reason}"
             if response.status in _RETRIED:
                 raise _RetryError(text, member, response.status, _retry_after(response))
@@ -417,7 +414,7 @@ class _RequestedChange:
 
 
 def _with_own_answer(error: PeerUnreachableError, response: ClientResponse) -> PeerUnreachableError:
-    reason = printable(response.body, _REASON_LENGTH_MAX)
+    reason = printable(response.body, REASON_LENGTH_MAX)
     return PeerUnreachableError(
         f"{error}; this member has asked itself, and answered {response.status}: {reason}"
     )

@@ -38,7 +38,7 @@ from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.signatures import Signature
 from rafthttp.http.streams.call_frames import CLIENT_QUERY, NoCallStreamError
-from rafthttp.http.streams.handshake import ClientHandshake, printable
+from rafthttp.http.streams.handshake import REASON_LENGTH_MAX, ClientHandshake, printable
 from rafthttp.raft.errors import HandshakeError, TransportError
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
@@ -288,7 +288,7 @@ class GreetingClient(MemberClient):
         try:
             response, _ = await self._send(address, connection, NOBODY, WHO_ARE_YOU, headers)
             if response.status != 200:
-                reason = printable(response.body)
+                reason = printable(response.body, REASON_LENGTH_MAX)
                 raise no_response(f"{address} answered {response.status}: {reason}", None)
         except (TransportError, OSError) as error:
             connection.abort()

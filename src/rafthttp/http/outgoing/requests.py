@@ -36,7 +36,7 @@ from rafthttp.http.security.signatures import (
     signature_of,
 )
 from rafthttp.http.streams.call_frames import CONFIRMATIONS, NoCallStreamError
-from rafthttp.http.streams.handshake import ClientHandshake, printable
+from rafthttp.http.streams.handshake import REASON_LENGTH_MAX, ClientHandshake, printable
 from rafthttp.http.validation import is_header
 from rafthttp.interpreter.secrecy import Secret
 from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, TransportError
@@ -209,8 +209,10 @@ class MemberClient:
             self._server_ids.pop(address, None)
             return "", b""
         if response.status != 200:
-            reason = printable(response.body)
-            raise no_response(f"{address} answered {response.status}: {reason}", None)
+            reason = printable(response.body, REASON_LENGTH_MAX)
+            refusal = no_response(f"{address} answered {response.status}: {reason}", None)
+            refusal.is_of_other_cluster = response.status == 409
+            raise refusal
         self._run_ids[address], self._server_ids[address] = signature.nonce, signature.server_id
         return signature.nonce, response.body
 

@@ -18,6 +18,7 @@ from rafthttp.raft.errors import (
     SessionExpiredError,
     ShutdownError,
     TimedOutError,
+    UnknownLeaderError,
 )
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.sessions import envelope
@@ -46,7 +47,7 @@ class OnceClient:
         self._numbering = Numbering()
         self._opening: asyncio.Task[None] | None = None
         self._refusal = ""
-        """Why a server has refused the latest attempt to open a session, if it runs no commands."""
+        """Why a server has refused the latest attempt to open a session, if it has said that."""
 
     def apply(
         self,
@@ -101,7 +102,7 @@ class OnceClient:
             try:
                 await self._attempt(envelope.opening(key), remaining)
             except RaftError as error:
-                self._refusal = str(error) if isinstance(error, ShutdownError) else ""
+                self._refusal = _describe_refusal(error)
                 raise
             self._refusal = ""
             return ClientSession(key)
@@ -169,3 +170,10 @@ class OnceClient:
             self._numbering.session = await self.open(self._timeout)
         finally:
             self._opening = None
+
+
+def _describe_refusal(error: RaftError) -> str:
+    """Return why a server runs no commands or knows no leader; nothing for any other error."""
+    if isinstance(error, UnknownLeaderError):
+        return f"no leader answered in time: {error}"
+    return str(error) if isinstance(error, ShutdownError) else ""

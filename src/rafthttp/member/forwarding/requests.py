@@ -40,9 +40,9 @@ from rafthttp.raft.errors import (
     RaftError,
     ShutdownError,
     UnknownLeaderError,
-    describe_failure,
+    describe_shutdown,
 )
-from rafthttp.raft.raft import Raft, begin_proposals, reads_of
+from rafthttp.raft.raft import Raft, begin_proposals, not_leader, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
@@ -423,11 +423,10 @@ class LeaderClient:
         if raft.state is State.LEADER:
             return await self.proposer.apply(raft, envelope, timeout)
         if raft.state is State.SHUTDOWN:
-            cause = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
-            raise ShutdownError(f"the server is shut down{cause}")
+            raise ShutdownError(describe_shutdown("the server", raft.failure))
         leader = raft.leader_with_id() or self._found_leader
         if leader is None or leader.id == raft.id:
-            raise UnknownLeaderError("no leader is known")
+            raise not_leader(raft)
         try:
             return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
         except NotLeaderError as error:

@@ -14,7 +14,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     StorageFailedError,
     TimedOutError,
-    describe_failure,
+    describe_shutdown,
 )
 from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
 from rafthttp.state.sessions.pause_note import note_pause
@@ -127,5 +127,4 @@ def _with_failure(error: RaftError, failure: Exception | None) -> RaftError:
         return error
     if isinstance(error, StorageFailedError) or error is failure:  # it names the cause
         return error
-    text = f"the server is shut down: {describe_failure(failure)}"
-    return ShutdownError(text, outcome=error.outcome)
+    return ShutdownError(describe_shutdown("the server", failure), outcome=error.outcome)

@@ -24,6 +24,7 @@ from rafthttp.member.membership.formation import (
     JoinCluster,
     Stage,
 )
+from rafthttp.member.membership.refusals import NoIntroduction
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -131,7 +132,7 @@ async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:
         if packed:
             return Introduction.unpack(packed)
     except (PeerUnreachableError, ValueError) as error:
-        return str(error)
+        return NoIntroduction(error)
     # A trusted host without an introduction: a member in Go. Its owner has formed the cluster.
     return Introduction(ServerID(""), address, "", Stage.MEMBER, ())
 

@@ -16,8 +16,9 @@ from rafthttp.member.membership.discovery import WARN_SECONDS, ask
 from rafthttp.member.membership.formation import CommittedMembers, Introduction, Stage
 from rafthttp.member.membership.lost_voters import advise_recovery, find_lost_voters
 from rafthttp.member.membership.moves import Moves, find_moves
+from rafthttp.member.membership.refusals import NoIntroduction, advise_on_disks, advise_on_refusals
 from rafthttp.raft.errors import RaftError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, failed_disks
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, ServerAddress, ServerID, State, id_and_address
@@ -45,6 +46,9 @@ class MemberFinder:
         takes_part: Returns whether the node is a member with state.
 
     Attributes:
+        why_no_leader: What the last round has found while no leader is known, and what to do; or
+            empty.
+        refusal_advice: While no leader is known, which servers refuse this one, and what to do.
         old_addresses: While no leader is known, which members have moved, and what to do; or empty.
         lost_voters: The voters that run without their data, if no leader can come without them.
         waits_to_join: Returns whether the node has no state, and its cluster has not added it.
@@ -65,6 +69,8 @@ class MemberFinder:
         self._transport = transport
         self._introduction = introduction
         self._takes_part = takes_part
+        self.why_no_leader = ""
+        self.refusal_advice = ""
         self.old_addresses = ""
         self.lost_voters: tuple[ServerID, ...] = ()
         self.waits_to_join: Callable[[], bool] = lambda: False
@@ -77,6 +83,8 @@ class MemberFinder:
         while True:
             if not self._waits_for_leader():
                 log_limit = None
+                self.why_no_leader = ""
+                self.refusal_advice = ""
                 self.old_addresses = ""
                 self.lost_voters = await self._ask_for_lost_voters() if self.waits_to_join() else ()
                 if self.suspects_move or self._transport.moved:
@@ -86,6 +94,7 @@ class MemberFinder:
                 log_limit.allow()  # the patience counts from now
             else:
                 reason = await self._ask_all()
+                self.why_no_leader = reason
                 if self._waits_for_leader() and log_limit.allow(cause=reason):
                     _log.warning("%s: waiting for a leader: %s", self._raft.id, reason)
             await asyncio.sleep(_PAUSE_SECONDS)
@@ -126,6 +135,12 @@ class MemberFinder:
             await self._free_an_address(configuration, moves.found)
         waits = self._waits_for_leader()
         self.lost_voters = find_lost_voters(configuration, own, answers) if waits else ()
+        refusals = {
+            str(address): answer.refusal
+            for address, answer in answers.items()
+            if isinstance(answer, NoIntroduction) and answer.refusal is not None
+        }
+        self.refusal_advice = advise_on_refusals(own.id, refusals) if waits else ""
         if self.lost_voters:
             return advise_recovery(self.lost_voters)
         reasons = [
@@ -134,6 +149,9 @@ class MemberFinder:
             if isinstance(answer, str) or answer.stage is not Stage.MEMBER
         ]
         reason = f"no member answers at {', '.join(reasons)}"
+        disk_advice = advise_on_disks(failed_disks(self._raft))
+        if advice := ". ".join(filter(None, (self.refusal_advice, disk_advice))):
+            return f"{reason}. {advice}" if reasons else advice
         if not reasons:
             reason = "all members answer, but no election succeeds: read their logs"
         elif len(reasons) == 1 and isinstance(answers.get(own.address), str):

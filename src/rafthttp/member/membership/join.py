@@ -30,6 +30,10 @@ _ADDED_WAIT: Final = 1.0
 _OWN_ADDRESS_PAUSES: Final = (0.01, 0.25)
 _JOIN_PAUSES: Final = (0.05, 2.0)
 
+NEEDS_LEADER: Final = (
+    "Only a leader can add it, so more than half of the members must run with their data"
+)
+
 
 async def join(
     layer: Layer,
@@ -65,7 +69,8 @@ async def join(
                 await layer.join(server_id, addresses, timeout)
                 return
         except (MembershipError, TransportError, StorageError) as error:
-            on_error(f"cannot join: {error}{_hint(error, layer.path)}")
+            hint = _hint(error, layer.path, is_readmission=on_readmitted is not None)
+            on_error(f"cannot join: {error}{hint}")
         pause = backoff(*_JOIN_PAUSES, pause_count)
         await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
         pause_count += 1
@@ -112,7 +117,7 @@ def explain_transfer(raft: Raft) -> str | None:
     return "still receiving the cluster's state, and joins once it has restored that snapshot"
 
 
-def _hint(error: Exception, path: str) -> str:
+def _hint(error: Exception, path: str, *, is_readmission: bool) -> str:
     """Suggest what to check, if the error does not say it."""
     if isinstance(error, MembershipError) and error.status == HTTPStatus.NOT_FOUND:
         return f"; no members' endpoint is at {path} there: is the path (--path) the same on both?"
@@ -121,6 +126,9 @@ def _hint(error: Exception, path: str) -> str:
             f". If that server has lost its data, run `rafthttp remove {error.owner}` with the"
             " --url of another member; this node then joins"
         )
+    if is_readmission and isinstance(error, MembershipError):
+        is_unanswered = error.status in (None, HTTPStatus.SERVICE_UNAVAILABLE)
+        return f". {NEEDS_LEADER}" if is_unanswered else ""
     return ""
 
 

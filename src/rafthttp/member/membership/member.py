@@ -37,7 +37,7 @@ from rafthttp.member.membership.formation import (
     JoinCluster,
     Stage,
 )
-from rafthttp.member.membership.join import end_join, explain_transfer, join
+from rafthttp.member.membership.join import NEEDS_LEADER, end_join, explain_transfer, join
 from rafthttp.member.membership.lost_voters import advise_recovery
 from rafthttp.member.membership.notes import Notes
 from rafthttp.member.membership.own_removal import OwnRemoval, committed_members
@@ -52,7 +52,14 @@ from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
+from rafthttp.raft.types import (
+    Configuration,
+    LogPosition,
+    Server,
+    ServerAddress,
+    State,
+    id_and_address,
+)
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
@@ -183,7 +190,7 @@ class Membership:
         self._timeout = timeout
         self._tasks = tasks
         self.notes.write_through(raft)
-        self._removal = OwnRemoval(raft, self.notes, tasks, self._has_left_text)
+        self._removal = OwnRemoval(raft, self.notes, tasks, lambda: self._has_left_text)
         if layer.identity is not None:  # only members that sign can ask who another is
             self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
             self._finder.on_committed = self._removal.compare
@@ -286,6 +293,11 @@ class Membership:
         return self.has_state or self.error is not None or bool(self._asked_members)
 
     @property
+    def asks_to_join(self) -> bool:
+        """Whether this node is joining, and has not given up because it is a twin."""
+        return self.is_joining and not self._twin_text
+
+    @property
     def join_refusal(self) -> str:
         """Why this node adds no others, if it does not.
 
@@ -306,12 +318,20 @@ class Membership:
         if self._twin_text:
             return Obstacle(self._twin_text, "runs twice")
         if self.is_joining and not self.takes_part():
-            reason = self.recovery_advice or self.error or "it has just started"
-            text = f"{self._id} is not a member yet: {reason}"
+            text = f"{self._id} is not a member yet: {self._describe_wait()}"
             return Obstacle(text, "is not a member yet")
         if not self.is_member(latest):
             return Obstacle(self._has_left_text, "left its cluster")
         return None
+
+    @property
+    def why_no_leader(self) -> str:
+        """Why this node knows no leader, and what to do; empty during an ordinary election."""
+        if (obstacle := self.obstacle) is not None:
+            return obstacle.text
+        if self._finder is None or not self._finder.why_no_leader:
+            return ""
+        return f"this server does not lead, and no leader is known: {self._finder.why_no_leader}"
 
     @property
     def why_alone(self) -> Obstacle | None:
@@ -329,6 +349,11 @@ class Membership:
     def recovery_advice(self) -> str:
         """Why no leader can come, and what to do; or empty."""
         return "" if self._finder is None else advise_recovery(self._finder.lost_voters)
+
+    @property
+    def refusal_advice(self) -> str:
+        """Which servers refuse this one while no leader is known, and what to do; or empty."""
+        return "" if self._finder is None else self._finder.refusal_advice
 
     @property
     def old_addresses(self) -> str:
@@ -349,9 +374,32 @@ class Membership:
 
     @property
     def _has_left_text(self) -> str:
-        return (
+        assert self._raft is not None, "`start` comes first"
+        text = (
             f"{self._id} left its cluster, or was removed. To add it again, stop it, move its data"
-            " directory aside, and start it as before. Otherwise stop it for good"
+            " directory aside, and start it with a list that has the present members. Otherwise"
+            " stop it for good"
+        )
+        servers = self._raft.get_configuration().configuration
+        others = ", ".join(id_and_address(server) for server in servers if server.id != self._id)
+        if not others:
+            return text
+        return f"{text}. Send calls and commands to a present member. It last knew {others}"
+
+    def _describe_wait(self) -> str:
+        """Return what this node waits for until it is a member, and what ends that."""
+        if self.recovery_advice:
+            return self.recovery_advice
+        if self._asked_members:
+            asked = ", ".join(sorted(self._asked_members))
+            return self.error or f"it asks {asked} to add it. {NEEDS_LEADER}"
+        if self.error is None:
+            return "it has just started"
+        if self.has_state or self.cluster_refusal is not None:
+            return self.error
+        return (
+            f"{self.error}. It has no data, and a new cluster is formed only once all listed"
+            " members run. Start them with the same list and the same secret"
         )
 
     def _waits_to_join(self) -> bool:
@@ -482,6 +530,8 @@ class Membership:
         others = [member for member in dict.fromkeys(members) if member != layer.address]
 
         def choose_members() -> Sequence[ServerAddress]:
+            if not self._asked_members:
+                self.error = None  # it is about the search for the cluster, which has ended
             self._asked_members = self._members_to_ask(raft, others)
             return self._asked_members
 

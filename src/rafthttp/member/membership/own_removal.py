@@ -8,6 +8,7 @@ not committed, the cluster may need this node as its leader (S58).
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from rafthttp.member.membership.formation import CommittedMembers
@@ -33,14 +34,16 @@ def committed_members(raft: Raft | None) -> CommittedMembers | None:
 class OwnRemoval:
     """Learns of the removal of one running node, and keeps it in `notes` for the next start.
 
-    It logs `text`, which tells the operator what has happened and what to do.
+    It logs the result of `describe`, which tells the operator what has happened and what to do.
     """
 
-    def __init__(self, raft: Raft, notes: Notes, tasks: BackgroundTasks, text: str) -> None:
+    def __init__(
+        self, raft: Raft, notes: Notes, tasks: BackgroundTasks, describe: Callable[[], str]
+    ) -> None:
         self._raft = raft
         self._notes = notes
         self._tasks = tasks
-        self._text = text
+        self._describe = describe
         self._reported_index: Index | None = None
         call_when_removed(raft, self._note_and_store)
 
@@ -58,7 +61,7 @@ class OwnRemoval:
             stop_campaigns(self._raft)
         if self._reported_index != latest.index:
             self._reported_index = latest.index
-            _log.warning("%s", self._text, extra=event("removed"))
+            _log.warning("%s", self._describe(), extra=event("removed"))
 
     def _note_removal(self) -> None:
         self._notes.removed_index = self._raft.get_configuration().index

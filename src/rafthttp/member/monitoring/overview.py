@@ -23,6 +23,7 @@ from rafthttp.http.drains import DRAIN_EFFECT
 from rafthttp.member.links.tls_trials import TlsLink
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.lost_voters import RECOVERY
+from rafthttp.member.membership.refusals import Refusal, advise_on_disks, advise_on_refusals
 from rafthttp.member.monitoring.certificate_ends import describe_ends
 from rafthttp.member.monitoring.clocks import ClockOffset, describe_wrong_clocks
 from rafthttp.member.monitoring.own_report import ServerReport
@@ -151,6 +152,7 @@ class PollResult:
         statuses: This maps the name of each feature to its `Feature.member_status` at that time.
         clock: This compares the server's time of day with this host's. None up to release 0.9.
         has_timed_out: The cause of `error` is that no answer came in time.
+        refusal: The cause of `error` is that the server refuses this one, for this reason.
     """
 
     report: ServerReport | None = None
@@ -161,6 +163,7 @@ class PollResult:
     statuses: dict[str, Any] = field(default_factory=dict)
     clock: ClockOffset | None = None
     has_timed_out: bool = False
+    refusal: Refusal | None = None
 
     @property
     def may_vote(self) -> bool:
@@ -208,6 +211,7 @@ def make_overview(
     member_ids = [server.id for server in configuration]
     tls = TlsFaults({**reported_links, **(tls_links or {})}, member_ids)
     leader_report = None if leader is None else reports.get(leader)
+    failed_disks = {name for report in reports.values() for name in report.failed_disks}
     verdicts: dict[ServerID, Verdict] = {}
     for server in configuration:
         answer = heard[server.id]
@@ -220,6 +224,8 @@ def make_overview(
             verdict = judge_unanswered(
                 server, answer.error, health, has_timed_out=answer.has_timed_out
             )
+        if server.id in failed_disks and not verdict.can_serve:
+            verdict = Verdict.unfit(f"{verdict.reason}. {advise_on_disks([server.id])}")
         verdicts[server.id] = with_tls_fault(verdict, server.id, report, tls)
     serving = find_serving_voters(configuration, verdicts)
     servers: list[ServerOverview] = []
@@ -253,7 +259,7 @@ def make_overview(
         headline = _NO_QUORUM
         detail = f"{recovery_advice}."
     elif leader is None:
-        headline, detail = _describe_missing_leader(asked, configuration, heard)
+        headline, detail = _describe_missing_leader(asked, configuration, heard, failed_disks)
     else:
         healthy = all(server.healthy is not False for server in servers)
         state = "healthy" if all(verdicts[voter].is_healthy for voter in sound) else "ready"
@@ -405,7 +411,10 @@ def _build_headline(servers: Sequence[ServerOverview]) -> str:
 
 
 def _describe_missing_leader(
-    asked: str, configuration: Configuration, heard: Mapping[str, PollResult]
+    asked: str,
+    configuration: Configuration,
+    heard: Mapping[str, PollResult],
+    failed_disks: set[str],
 ) -> tuple[str, str]:
     """Return the headline and the detail for a cluster without a leader."""
     voters = sorted(voter.id for voter in configuration.voters)
@@ -419,9 +428,16 @@ def _describe_missing_leader(
     sentences = [f"{count_text}, and {quorum} are needed."]
     if unable:
         sentences.append(f"But {', '.join(unable)} cannot vote, without data or after a failure.")
-    if unreachable:
-        sentences.append(f"Start {', '.join(unreachable)}, or repair the network.")
-    sentences.append(f"Only if the data of most voters are lost for good, {RECOVERY}.")
+    refusals = {str(voter): refusal for voter in unreachable if (refusal := heard[voter].refusal)}
+    with_failed_disk = failed_disks.intersection(voters).difference(refusals)
+    if refusals:
+        sentences.append(f"{advise_on_refusals(asked, refusals)}.")
+    if with_failed_disk:
+        sentences.append(f"{advise_on_disks(with_failed_disk)}.")
+    if down := [voter for voter in unreachable if voter not in {*refusals, *with_failed_disk}]:
+        sentences.append(f"Start {', '.join(down)}, or repair the network.")
+    if not refusals:  # a recovery would make one more cluster beside those that run
+        sentences.append(f"Only if the data of most voters are lost for good, {RECOVERY}.")
     return _NO_QUORUM, " ".join(sentences)
 
 

@@ -23,7 +23,7 @@ from rafthttp.member.monitoring.certificate_ends import TlsReport, report_tls
 from rafthttp.member.monitoring.log_stall import LogStall
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
-from rafthttp.raft.raft import Raft, copy_control, leads_last
+from rafthttp.raft.raft import Raft, copy_control, failed_disks, leads_last
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import Index, State
 from rafthttp.version import VERSION
@@ -79,6 +79,7 @@ class ServerReport(Struct, frozen=True):
         log_conflict: This says which committed entry of the server its leader contradicts.
         tls: This describes the server's TLS files. It is None without any, and up to release 0.11.
         tls_links: The server's last trials of new TLS connections had these results.
+        failed_disks: The server knows that the disks of these members have failed, or its own.
     """
 
     id: str
@@ -118,6 +119,7 @@ class ServerReport(Struct, frozen=True):
     log_conflict: str | None = None
     tls: TlsReport | None = None
     tls_links: tuple[TlsLink, ...] = ()
+    failed_disks: tuple[str, ...] = ()
 
     @property
     def reached_index(self) -> Index:
@@ -228,6 +230,7 @@ class Reporter:
             "link_fault": self.link_fault,
             "leads_last": leads_last(raft),
             "tls_links": () if self.tls_trials is None else self.tls_trials.links,
+            "failed_disks": failed_disks(raft),
         }
         if (fault := self.dial_fault) is not None:
             fields["link_fault" if fault.is_own else "link_remark"] = fault.text

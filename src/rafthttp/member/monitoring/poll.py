@@ -23,6 +23,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.member.links.tls_trials import PERIOD_SECONDS, TlsLink
 from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.membership.refusals import find_refusal
 from rafthttp.member.monitoring.clocks import ClockOffset
 from rafthttp.member.monitoring.overview import (
     Overview,
@@ -340,6 +341,7 @@ class Monitor:
     async def _fetch_report(self, member: Leader) -> None:
         sent_at = time.monotonic()
         has_timed_out = False
+        refusal = None
         try:
             address = self._address_of(member)
             own_report = json.dumps(msgspec.to_builtins(self.reporter.conditions())).encode()
@@ -348,11 +350,14 @@ class Monitor:
         except RaftHttpError as failure:
             error = self._describe_unreachable(root_cause(failure))
             has_timed_out = isinstance(failure, TimeoutError) or is_caused_by(failure, TimeoutError)
+            refusal = find_refusal(failure.__cause__)
         finally:
             del self._requests[member.id]
         if error is not None:
             earlier = self._heard.get(member.id, PollResult())
-            self._heard[member.id] = replace(earlier, error=error, has_timed_out=has_timed_out)
+            self._heard[member.id] = replace(
+                earlier, error=error, has_timed_out=has_timed_out, refusal=refusal
+            )
 
     def _receive(self, member: Leader, response: ForwardResponse, sent_at: float) -> str | None:
         """Keep a member's answer, or return what is wrong with it."""

@@ -12,13 +12,14 @@ from typing import Final
 
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership.member import Membership
+from rafthttp.member.membership.refusals import advise_on_disks
 from rafthttp.member.monitoring.lag_watch import compare_with_voters, has_whole_state
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.replay_progress import replay_progress
 from rafthttp.member.monitoring.verdicts import BEHIND, NO_LEADER, find_obstacle
 from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
-from rafthttp.raft.raft import Raft, copy_control, reads_of
+from rafthttp.raft.raft import Raft, copy_control, failed_disks, reads_of
 from rafthttp.raft.types import Index, State
 
 READ_SECONDS: Final = 1.0
@@ -39,7 +40,8 @@ def why_failed(raft: Raft) -> str | None:
     """Return which error has stopped a server, and what to do; None if none has."""
     if raft.failure is None:
         return None
-    return f"{raft.id} {_STOPPED}: {describe_failure(raft.failure)}"
+    text = f"{raft.id} {_STOPPED}: {describe_failure(raft.failure)}"
+    return f"{text}. {advise_on_disks([raft.id])}" if raft.id in failed_disks(raft) else text
 
 
 def why_not_healthy(raft: Raft) -> Obstacle | None:
@@ -158,7 +160,11 @@ def _explain_failed_read(raft: Raft, membership: Membership, error: RaftError) -
         if (leader := raft.leader_with_id()) is not None and leader.id != raft.id:
             text += f". Check that it can connect to its leader {leader.id} at {leader.address}"
         return Obstacle(text, BEHIND)
-    if advice := membership.recovery_advice or membership.old_addresses:
+    if (
+        advice := membership.recovery_advice
+        or membership.refusal_advice
+        or membership.old_addresses
+    ):
         return Obstacle(f"{raft.id} {NO_LEADER}. {advice}", NO_LEADER)
     servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)
     return Obstacle(

@@ -15,6 +15,7 @@ import msgspec
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.parts import NodeOfParts
 from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError
+from rafthttp.raft.raft import with_missing_leader
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -64,6 +65,7 @@ async def transfer(node: NodeOfParts, to: str) -> ForwardResponse:
     """Let the voter `to` lead, or any other if `to` is empty."""
     voters = node.raft.get_configuration().configuration.voters
     if to and to not in {server.id for server in voters}:
-        return ForwardResponse(400, b"the next leader must be a voter of this cluster")
+        text = with_missing_leader(node.raft, "the next leader must be a voter of this cluster")
+        return ForwardResponse(400, text.encode())
     leader = await node.leadership_transfer(to or None)
     return ForwardResponse(200, leader.id.encode())

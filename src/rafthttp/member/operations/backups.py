@@ -32,6 +32,7 @@ from rafthttp.raft.errors import (
     SnapshotError,
 )
 from rafthttp.raft.offline.backup_info import describe
+from rafthttp.raft.raft import with_missing_leader
 from rafthttp.raft.runtime.snapshots.repair import CapturedState
 from rafthttp.raft.runtime.snapshots.silence import outlast_silence
 from rafthttp.raft.runtime.worker import Worker
@@ -136,7 +137,8 @@ class Backups:
         except RaftError as error:
             if error.outcome is Outcome.UNKNOWN:
                 return ForwardResponse(504, str(error).encode())
-            return ForwardResponse(409, f"{node_id} was not repaired: {error}".encode())
+            text = with_missing_leader(self._node.raft, f"{node_id} was not repaired: {error}")
+            return ForwardResponse(409, text.encode())
 
     async def _take_snapshot(self, store: SnapshotStore) -> SnapshotMeta:
         """Return a snapshot with everything that is applied now."""
@@ -147,7 +149,8 @@ class Backups:
             return await self._wait_unless_stopped(taking, self._build_stop_error())
         newest = next(iter(await asyncio.to_thread(store.list)), None)
         if newest is None or newest.index < applied:
-            raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")
+            text = f"{raft.id} has no usable snapshot: ask another member"
+            raise SnapshotError(with_missing_leader(raft, text))
         return newest
 
     def _build_stop_error(self) -> SnapshotError:

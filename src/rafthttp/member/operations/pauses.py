@@ -27,8 +27,8 @@ from rafthttp.member.operations.administrators import response_for
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.pause import PAUSE, PauseReport, PauseStep, ReleasePause
 from rafthttp.member.releases.steps import STEP_SECONDS
-from rafthttp.raft.errors import NotLeaderError, Outcome, RaftError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.raft.raft import Raft, not_leader
 from rafthttp.raft.types import Index, ServerID, State
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -98,7 +98,7 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
 async def _confirm_leadership(raft: Raft) -> None:
     """Return once this member is known to lead, and its copy is up to date."""
     if raft.state is not State.LEADER:
-        raise NotLeaderError(f"{raft.id} does not lead", leader=raft.leader_with_id())
+        raise not_leader(raft)
     await raft.read_index(timeout=STEP_SECONDS)
 
 

@@ -20,7 +20,7 @@ from rafthttp.member.releases.hold import HOLD, ReleaseHold, Step
 from rafthttp.member.releases.migration import MigrationOptions, NotMigratedError
 from rafthttp.member.releases.trials import TRIAL
 from rafthttp.raft.errors import NotLeaderError, RaftError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, not_leader
 from rafthttp.raft.types import State
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.new_parts import KEEP_WRITES
@@ -77,7 +77,8 @@ async def _begin_hold(raft: Raft, hold: ReleaseHold) -> ForwardResponse:
     """Give all members the hold. It needs neither a leader nor a quorum."""
     members = raft.get_configuration().configuration
     if members.get(raft.id) is None:
-        return ForwardResponse(503, b"it is no member of a cluster, and nothing was held")
+        text = f"it is no member of a cluster, and nothing was held: {not_leader(raft)}"
+        return ForwardResponse(503, text.encode())
     reports, failures = await hold.ask(members, Step.BEGIN)
     if not reports:
         text = f"no member has confirmed the hold: {', '.join(failures)}"
@@ -96,8 +97,8 @@ async def _begin_hold(raft: Raft, hold: ReleaseHold) -> ForwardResponse:
 async def _search_members(raft: Raft, agreement: Agreement) -> set[str]:
     """Return the filled new fields of all members, which got the new code at different times."""
     if raft.state is not State.LEADER:
-        text = f"nothing was activated: {raft.id} does not lead"
-        raise NotLeaderError(text, leader=raft.leader_with_id())
+        error = not_leader(raft)
+        raise NotLeaderError(f"nothing was activated: {error}", leader=error.leader)
     _, obstacles = await agreement.activator.prepare_activation()
     _check_members(obstacles)  # before a long wait for a silent member
     members = raft.get_configuration().configuration

@@ -28,7 +28,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
     VersionError,
-    describe_failure,
+    describe_shutdown,
 )
 from rafthttp.raft.raft import applied_reader
 from rafthttp.raft.support.tasks import start_task
@@ -258,8 +258,7 @@ class _Feed:
             parts = self._node.process.runner.parts()
             obstacle = parts.membership.obstacle if parts.standing().has_left else None
             return None if obstacle is None else obstacle.text
-        cause = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
-        return f"server {raft.id} is shut down{cause}"
+        return describe_shutdown(f"server {raft.id}", raft.failure)
 
     def _is_stopping(self) -> bool:
         runner = self._node.process.runner

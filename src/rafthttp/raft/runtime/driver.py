@@ -64,6 +64,7 @@ from rafthttp.raft.types import (
     Log,
     LogType,
     ServerAddress,
+    ServerID,
     State,
 )
 from rafthttp.raft.wire.configuration import encode_configuration
@@ -170,6 +171,8 @@ class Driver:
         self._reads = LeaderReads(lambda read: self.core.clients.on_read(read, self.now_ns()))
         self._watchers = Watchers()
         self.failure: Exception | None = None
+        self.why_no_leader: Callable[[], str] = lambda: ""
+        """Returns the cause and the remedy if an election will not bring a leader; or nothing."""
         self.closed = False
         self.last_snapshot: tuple[float, Callable[[], bool]] | None = None
         """The seconds for a snapshot at the shutdown, and what says whether to take one."""
@@ -276,7 +279,12 @@ class Driver:
 
     def not_leader(self) -> NotLeaderError:
         """Return the error that names the leader."""
-        return not_leader_error(self.leader)
+        return not_leader_error(self.leader, self.why_no_leader)
+
+    def failed_disks(self) -> list[ServerID]:
+        """Return the members, this one included, whose disk is known to have failed."""
+        own = [] if self.failure is None else [self.config.local_id]
+        return own + self._outbound.failed_disks()
 
     @property
     def leader(self) -> Leader | None:

@@ -27,6 +27,9 @@ from rafthttp.raft.wire.records import (
     TimeoutNowResponse,
 )
 
+DISK_FAILED: Final = "disk-failed"
+"""The `RemoteError.code` of a server whose disk has failed. Up to release 0.11, it has none."""
+
 NO_STATE: Final = "no-state"
 """`RemoteError.code` of a server without state. It answers every RPC so until it has joined."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from rafthttp.raft.errors import (
@@ -33,10 +34,12 @@ def check_command(data: object) -> None:
         raise TypeError(f"a command must be bytes, not {type(data).__name__}")
 
 
-def not_leader_error(leader: Leader | None) -> NotLeaderError:
-    """Return the error of a server that does not lead, with the leader if it is known."""
+def not_leader_error(leader: Leader | None, why_no_leader: Callable[[], str]) -> NotLeaderError:
+    """Return the error of a server that does not lead, with the leader or why none is known."""
     if leader is None:
-        return UnknownLeaderError("this server does not lead, and no leader is known; try again")
+        return UnknownLeaderError(
+            why_no_leader() or "this server does not lead, and no leader is known; try again"
+        )
     return DifferentLeaderError(
         f"this server does not lead; the leader is {id_and_address(leader)}", leader=leader
     )

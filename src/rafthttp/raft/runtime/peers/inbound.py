@@ -27,7 +27,13 @@ from rafthttp.raft.runtime.number_limits import check_numbers
 from rafthttp.raft.runtime.peers.log_conflict import LogConflict
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
 from rafthttp.raft.runtime.snapshots.new_members import NO_RESTORE, NO_STORE
-from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader, StreamedRpc
+from rafthttp.raft.transport.protocols import (
+    DISK_FAILED,
+    NO_STATE,
+    InboundRpc,
+    SnapshotReader,
+    StreamedRpc,
+)
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
@@ -289,10 +295,11 @@ class Inbound:
             _fail_or_close(rpc, "raft is already shutdown")
             return True
         if self._core.disk_failed:
+            text = f"[{DISK_FAILED}] the disk has failed"
             if isinstance(request, AppendEntriesRequest) and request.prev_log_index:
-                _fail_or_close(rpc, "the disk has failed")
+                _fail_or_close(rpc, text)
             else:  # Go pipelines no heartbeats, so they can take the reason to the leader's log
-                rpc.fail("the disk has failed")
+                rpc.fail(text)
             return True
         if self.refuses_all:
             if len(self.refused) < _REFUSED_MAX:

@@ -104,6 +104,7 @@ class Outbound:
         self._owner = owner
         self._senders: dict[ServerID, PeerSender] = {}
         self._reachability = Reachability(core, owner.notifier)
+        self.failed_disks = self._reachability.failed_disks
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
 

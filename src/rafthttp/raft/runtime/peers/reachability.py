@@ -11,7 +11,8 @@ from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteErro
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
 from rafthttp.raft.runtime.reporting.notifier import Notifier, event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.types import Index, Server, ServerID, id_and_address
+from rafthttp.raft.transport.protocols import DISK_FAILED
+from rafthttp.raft.types import Index, Server, ServerID, Term, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -46,12 +47,14 @@ class Reachability:
         self._loop = asyncio.get_running_loop()
         self._lost_since: dict[ServerID, float] = {}
         self.failing: dict[ServerID, float] = {}
+        self._disk_failed_in: dict[ServerID, Term] = {}
         self._refusing: set[ServerID] = set()  # those in `failing` that were logged
         self._vote_log_limit = LogLimit(REMINDER_SECONDS)
         self._loss_log_limit = LogLimit()
 
     def heartbeat_failed(self, server: Server, error: Exception) -> None:
         """A member did not answer a heartbeat, or refused it."""
+        self._note_disk(server, error)
         if server.id in self._lost_since:
             return
         self._lost_since[server.id] = self._loop.time()
@@ -81,6 +84,7 @@ class Reachability:
 
     def heartbeat_answered(self, server: Server) -> None:
         """A member answered a heartbeat."""
+        self._disk_failed_in.pop(server.id, None)
         since = self._lost_since.pop(server.id, None)
         if since is not None:
             lost = self._loop.time() - since
@@ -99,6 +103,7 @@ class Reachability:
 
     def append_failed(self, server: Server, error: Exception) -> None:
         """A replication stream ended. Heartbeats show whether the member is reachable at all."""
+        self._note_disk(server, error)
         if server.id in self._lost_since or server.id in self._refusing:
             return
         now = self._loop.time()
@@ -138,6 +143,7 @@ class Reachability:
         Without a leader there are no heartbeats. This is then the only message that explains why no
         leader is elected, for example because all certificates have expired.
         """
+        self._note_disk(server, error)
         text = str(error)
         if self._vote_log_limit.allow(server.id, cause=text):
             _log.warning(
@@ -149,6 +155,7 @@ class Reachability:
 
     def vote_answered(self, peer: ServerID) -> None:
         """A member granted or denied a vote."""
+        self._disk_failed_in.pop(peer, None)
         self._vote_log_limit.forget(peer)
 
     def forget(self, peer: ServerID) -> None:
@@ -156,3 +163,19 @@ class Reachability:
         self._lost_since.pop(peer, None)
         self.failing.pop(peer, None)
         self._refusing.discard(peer)
+
+    def failed_disks(self) -> list[ServerID]:
+        """Return the members whose last answer was that their disk has failed.
+
+        Their processes soon end, and later requests no longer show the cause. An answer counts only
+        in its term, because this server would not hear of a repair under another leader.
+        """
+        term = self._core.term
+        return sorted(peer for peer, failed_in in self._disk_failed_in.items() if failed_in == term)
+
+    def _note_disk(self, server: Server, error: Exception) -> None:
+        if isinstance(error, RemoteError):
+            if error.code == DISK_FAILED:
+                self._disk_failed_in[server.id] = self._core.term
+            else:
+                self._disk_failed_in.pop(server.id, None)

@@ -105,7 +105,7 @@ async def test_each_fault_is_found_and_only_its_member_may_stop(tmp_path):
                 f"certificate of {name} (certificate is not yet valid",
             ),
             (issue(NEW, uses=[SERVER]), [NEW], f"refuses the client certificate of {name}"),
-            (issue(OLD), [OLD], f"give its authority to {name}"),
+            (issue(OLD), [OLD], f"Give its authority to {name}"),
         ):
             faulty.use(own, trusted)
 
@@ -118,6 +118,7 @@ async def test_each_fault_is_found_and_only_its_member_may_stop(tmp_path):
                 )
 
             await leader.wait_for_overview(names_the_fault)
+        await faulty.wait_for_overview(lambda seen: seen.headline == f"{name} is not healthy")
         metrics = leader.metrics()
         assert metrics["raft_tls_failing_peers",] == 1
         assert metrics["raft_autopilot_failure_tolerance",] == 0

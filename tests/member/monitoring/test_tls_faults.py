@@ -46,7 +46,12 @@ def judge(refusing_sides, kinds, *, silent="", unanswered=""):
     for name, kind in kinds.items():
         sides = {other: refusing_sides[kind, kinds[other]] for other in kinds if other != name}
         links = tuple(
-            TlsLink(other, "why" if side == "client" else None, "how" if side == "server" else None)
+            TlsLink(
+                other,
+                "why" if side == "client" else None,
+                "how" if side == "server" else None,
+                lacks_authority=(kind, kinds[other]) == ("lacks new", "new"),
+            )
             for other, side in sides.items()
         )
         report = ServerReport(name, "1.0", "follower", 2, "a", tls_links=links)
@@ -89,7 +94,7 @@ def test_a_member_may_stop_exactly_if_a_majority_of_the_others_can_connect(refus
     [
         ("expired", "a refuses the certificate of c (why). Replace it"),
         ("only a server", "a refuses the client certificate of c (how). Replace it"),
-        ("lacks new", "c refuses the certificate of a (why). Another member accepts it, so give"),
+        ("lacks new", "c refuses the certificate of a (why). Give its authority to c"),
     ],
 )
 def test_only_the_faulty_member_is_named(refusing_sides, kind, words):
@@ -106,8 +111,14 @@ def test_a_member_that_reports_nothing_is_judged_by_the_trials_of_the_others(ref
     assert overview.headline == "c is not healthy"
 
 
-def test_a_member_that_is_refused_by_all_blames_only_itself_and_promises_nothing(refusing_sides):
-    overview = judge(refusing_sides, dict.fromkeys("abc", "only a server"), unanswered="bc")
+@pytest.mark.parametrize(
+    ("own", "others"), [("only a server", "only a server"), ("lacks new", "new")]
+)
+def test_a_member_that_reaches_nobody_blames_only_itself_and_promises_nothing(
+    refusing_sides, own, others
+):
+    overview = judge(refusing_sides, {"a": own, "b": others, "c": others}, unanswered="bc")
+    assert names(overview, lambda server: not server.can_connect) == "a"
     assert overview.headline == "a is not healthy"
     assert overview.servers[1].reason == "a cannot connect to it, so ask another member"
     assert names(overview, lambda server: server.may_stop) == ""

@@ -14,6 +14,7 @@ import time
 from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Final
@@ -152,7 +153,21 @@ def _leader(change: dict[str, Any]) -> list[object]:
 
 def ask_for_overview(options: Namespace, targets: list[MemberTarget]) -> dict[str, Any]:
     """Return the overview of a cluster, or raise `CommandFailedError` if no member gives one."""
-    return find_member(targets, lambda target: _ask_member(options, target))[1]
+    ask = partial(_ask_member, options)
+    asked, overview = find_member(targets, ask)
+    others = [target for target in targets if target is not asked]
+    if others and _is_refused_by_others(overview):
+        with suppress(CommandFailedError):
+            overview = find_member(others, ask)[1]
+    return overview
+
+
+def _is_refused_by_others(overview: dict[str, Any]) -> bool:
+    """Return whether the TLS files of the asked member keep it from judging the others."""
+    return any(
+        server["id"] == overview["asked"] and not server.get("can_connect", True)
+        for server in overview["servers"]
+    )
 
 
 def _ask_member(options: Namespace, target: MemberTarget) -> dict[str, Any]:

@@ -47,6 +47,10 @@ _CURRENT_SECONDS: Final = 2.5
 # nginx completes the handshake, and then refuses a client certificate with this status.
 _REFUSED_BY_PROXY: Final = 400
 
+# OpenSSL's X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT, _CERT_SIGNATURE_FAILURE,
+# _DEPTH_ZERO_SELF_SIGNED_CERT, _SELF_SIGNED_CERT_IN_CHAIN and _UNABLE_TO_GET_ISSUER_CERT_LOCALLY.
+_UNKNOWN_AUTHORITY: Final = (2, 7, 18, 19, 20)
+
 _TASK: Final = "tries a new TLS connection"
 
 
@@ -56,11 +60,13 @@ class TlsLink(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         server_refusal: This says why the dialling member has refused the target's certificate.
         client_refusal: This says how the target has refused the dialling member's certificate.
+        lacks_authority: Whether the dialling member does not know the authority of the target.
     """
 
     target: str
     server_refusal: str | None = None
     client_refusal: str | None = None
+    lacks_authority: bool = False
 
     @property
     def works(self) -> bool:
@@ -195,7 +201,11 @@ def _find_refusal(target: str, error: RaftHttpError) -> TlsLink | None:
     cause = error.__cause__
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return TlsLink(target, server_refusal=cause.verify_message.removesuffix("."))
+            return TlsLink(
+                target,
+                server_refusal=cause.verify_message.removesuffix("."),
+                lacks_authority=cause.verify_code in _UNKNOWN_AUTHORITY,
+            )
         if isinstance(cause, ssl.SSLError) and is_alert(cause):
             return TlsLink(target, client_refusal=cause.reason)
         if isinstance(cause, UnconfirmedCloseError):

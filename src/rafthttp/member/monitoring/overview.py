@@ -62,6 +62,7 @@ class ServerOverview(Struct, frozen=True):
         report_age: `report` arrived this many seconds ago.
         can_serve: Whether the member is ready. It may be so without being healthy, as during a long
             command on all members. None if that is not known.
+        can_connect: False if new TLS connections between it and others fail by its fault.
     """
 
     id: str
@@ -76,6 +77,7 @@ class ServerOverview(Struct, frozen=True):
     report_age: float | None
     report: ServerReport | None
     can_serve: bool | None = None
+    can_connect: bool = True
 
 
 class LeaderChange(Struct, frozen=True):
@@ -247,6 +249,7 @@ def make_overview(
                 report_age=None if answer.report is None else now - answer.time,
                 report=answer.report,
                 can_serve=verdict.can_serve,
+                can_connect=verdict.can_connect,
             )
         )
     sound = find_sound_voters(configuration, verdicts)

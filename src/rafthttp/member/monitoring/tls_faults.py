@@ -6,6 +6,7 @@ Go, counts as working. This module has no clock and no network.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import NamedTuple
@@ -42,6 +43,7 @@ class TlsFaults:
             if dialler in members and link.target in members
         ]
         accepted = {showing for dialler, link in tried for showing in _accepted(dialler, link)}
+        unknown_counts = Counter(dialler for dialler, link in tried if link.lacks_authority)
         self._broken: set[frozenset[str]] = set()
         self._refusals: dict[str, _Refusal] = {}
         self._reached = {link.target for _, link in tried if link.works}
@@ -53,8 +55,10 @@ class TlsFaults:
             is_client = link.client_refusal is not None
             holder = dialler if is_client else link.target
             checker = link.target if is_client else dialler
-            # If another member accepts that certificate, the one that refuses it is at fault.
-            is_checkers_fault = _Showing(holder, is_client) in accepted
+            # The member that refuses is at fault if another one accepts that certificate, or if it
+            # lacks the authority of most members.
+            is_outvoted = link.lacks_authority and 2 * unknown_counts[dialler] > len(members)
+            is_checkers_fault = is_outvoted or _Showing(holder, is_client) in accepted
             faulty = checker if is_checkers_fault else holder
             refusal = _Refusal(describe_refusal(dialler, link), is_client, is_checkers_fault)
             self._refusals.setdefault(faulty, refusal)
@@ -65,7 +69,7 @@ class TlsFaults:
         if refusal is None:
             return None
         if refusal.is_checkers_fault:
-            advice = f"Another member accepts it, so give its authority to {member}"
+            advice = f"Give its authority to {member}"
         elif refusal.is_of_client and lacks_client_auth:
             advice = "It lacks the use clientAuth, so replace it"
         else:

@@ -321,6 +321,24 @@ async def runs_twice(site):
     await site.restart_empty("n1", id="n4", **moved)
 
 
+async def was_restored(site):
+    await site.start_all()
+    backup = str(site.directory / "nightly.tar.gz")
+    asked = ["--url", site.address["n1"], "--secret-file", str(site.secret_file)]
+    while await asyncio.to_thread(cli.run, ["backup", backup, *asked]):
+        await site.write()  # a busy machine may have had an election
+    await site.stop("n1", "n2", "n3")
+    site.empty("n1")
+    restore = ["restore", backup, "--data-dir", str(site.directory / "n1"), "--id", "n1"]
+    restore += ["--address", site.address["n1"], "--members", ",".join(site.members)]
+    assert await asyncio.to_thread(cli.run, restore) == 0
+    await site.start("n1")
+    yield "was restored from a backup", "all other listed servers run with empty data directories"
+    site.empty("n2", "n3")
+    await site.start("n2")
+    await site.start("n3")
+
+
 STATES = [
     has_left,
     was_removed_while_down,
@@ -337,6 +355,7 @@ STATES = [
     sees_full_disks,
     has_stopped_after_an_error,
     runs_twice,
+    was_restored,
 ]
 
 SHUT_DOWN = {

@@ -17,6 +17,7 @@ from rafthttp import (
     ServerID,
     Suffrage,
 )
+from rafthttp.member.membership.refusals import Refusal
 from rafthttp.member.monitoring.clocks import ClockOffset
 from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview
 from rafthttp.member.monitoring.own_report import ServerReport, Times, times
@@ -54,6 +55,23 @@ def test_of_two_leaders_the_one_with_the_higher_term_is_shown() -> None:
     overview = judge(*terms, a=says("a", "b", 3), b=says("b", "b", 3), c=says("c", "c", 2))
     assert (overview.leader, overview.term, overview.headline) == ("b", 3, "c is not healthy")
     assert [(one.since, one.until) for one in overview.leaders] == [(1090, None), (1010, 1090)]
+
+
+@pytest.mark.parametrize("refusal", Refusal)
+def test_no_recovery_is_offered_beside_a_member_that_runs_and_refuses(refusal) -> None:
+    down = PollResult(error="connection refused")
+    assert "`rafthttp recover`" in judge(a=says("a", None), b=down, c=down).detail
+    overview = judge(a=says("a", None), b=PollResult(error="refused", refusal=refusal), c=down)
+    assert "`rafthttp recover`" not in overview.detail
+    assert "Start c, or repair the network" in overview.detail
+
+
+def test_a_member_that_has_ended_with_a_failed_disk_is_not_blamed_on_the_network() -> None:
+    down = PollResult(error="connection refused")
+    overview = judge(a=says("a", None, failed_disks=("b", "c")), b=down, c=down)
+    assert "The disk has failed on b, c" in overview.detail
+    assert "network" not in overview.detail
+    assert "free space" in overview.servers[1].reason
 
 
 def paused(name: str, leader: str | None, **fields: Any) -> PollResult:

@@ -20,7 +20,8 @@ _PRIVATE_KEY: Final = re.compile(
     r"(?s:.*?END [A-Z ]{0,20}PRIVATE KEY-*|[-A-Za-z0-9+/=\\\s]*)"
 )
 _WORD: Final = r"(?P<word>[A-Za-z0-9+/_-]{32,}+={0,2})(?![\w\\]|\.\w)"
-_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{32,}")
+_HEXADECIMAL: Final = re.compile(r"(?![0-9]+$)[0-9a-fA-F]{32,}")
+"""A word with only digits is a number."""
 _OWN_FORM: Final = re.compile(r"[0-9a-f]{64}")
 _CLUSTER_ID: Final = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
 """A random UUID without its hyphens."""

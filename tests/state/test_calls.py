@@ -226,7 +226,7 @@ async def test_a_first_call_without_a_leader_does_not_blame_the_release(tmp_path
     members = ["127.0.0.1:1", "127.0.0.1:2"]
     node = Node(Seats, address=members[0], members=members, data_dir=tmp_path, timeout=0.1)
     async with node:
-        with pytest.raises(RaftError, match="leader") as raised:
+        with pytest.raises(RaftError, match="is not a member yet") as raised:
             await node.call(Seats.count)
     assert raised.value.outcome is Outcome.DEFINITE
 

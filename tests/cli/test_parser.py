@@ -111,6 +111,10 @@ def test_a_random_id_that_begins_with_hyphens_is_a_name(command, before, field):
         ("queue purge", ["--deadd"], "did you mean --dead?"),
         ("queue purge", ["mail", "-dead"], "there is no option -dead"),
         ("lock list", ["-a"], "there is no option -a"),
+        ("lock list", ["-all"], "did you mean --all?"),
+        ("queue purge", ["-dead"], "did you mean --dead?"),
+        ("queue limit", ["1KiB", "-force"], "there is no option -force"),
+        ("kv put", ["-f", "value.txt"], "there is no option -f"),
         ("secret", ["-out"], "there is no option -out"),
         ("backup", ["-hq"], "there is no option -hq"),
     ],
@@ -119,6 +123,12 @@ def test_a_mistyped_option_is_neither_a_name_nor_a_call_for_help(command, argume
     with pytest.raises(CommandFailedError) as raised:
         read(command, *arguments)
     assert says in str(raised.value)
+
+
+def test_help_with_one_hyphen_is_no_name(capsys):
+    with pytest.raises(SystemExit, match="0"):
+        read("kv delete", "-help")
+    assert "usage:" in capsys.readouterr().out
 
 
 def test_short_flags_can_be_joined():

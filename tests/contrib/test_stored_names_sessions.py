@@ -30,6 +30,11 @@ def test_another_key_with_the_id_of_a_session_is_only_a_guess(namespace, others)
     assert search.guessed == set(search.named) == {f"cart:{cookie}"}
 
 
+def test_the_end_of_a_cookie_is_only_a_guess_even_for_the_last_session():
+    key = "session:AbCdEfGhIjKlMnOpQrStUvWxYz0123456789abcdefg"
+    assert search_keys("sessions", [key], key[-29:]).guessed == {key}
+
+
 def test_a_key_of_flask_caching_is_found_in_a_namespace_that_django_could_have():
     search = search_keys("shop/pages", ["flask_cache_user:1:menu"], "user:1:menu")
     assert (search.named, search.guessed) == (["flask_cache_user:1:menu"], set())

@@ -27,10 +27,17 @@ def test_random_words_are_hidden(encode):
         "session:q3Zr8KpW1xYb7NcV5mLd0HsT9uJe2GfA4oRi6XwBkEy",
         rf"C:\volumes\{'0f' * 32}\data",
         f"{'0f' * 32}.pem",
+        "/usr/SSD1/PROD/EU_WEST/app1/db/n1",
+        "1" + "0" * 40,
     ],
 )
 def test_names_stay(name):
     assert hide_secrets(f"it is {name}") == f"it is {name}"
+
+
+def test_only_what_was_given_is_hidden_if_that_is_known():
+    text = f"{'0F' * 16} is no member; the members are {'1e' * 16}"
+    assert hide_secrets(text, f"--to={'0f' * 16}") == text.replace("0F" * 16, HIDDEN)
 
 
 def test_the_ids_of_clusters_stay_although_they_look_random():

@@ -12,7 +12,14 @@ from argparse import Namespace
 from typing import Final
 
 from rafthttp import RaftHttpError
-from rafthttp.cli.output import CommandFailedError, ExitCode, drop_unread_output, out, print_error
+from rafthttp.cli.output import (
+    ARGUMENTS,
+    CommandFailedError,
+    ExitCode,
+    drop_unread_output,
+    out,
+    print_error,
+)
 from rafthttp.cli.table import (
     COMMANDS,
     INSTALL,
@@ -50,6 +57,7 @@ def main(arguments: list[str] | None = None) -> None:
 @hides_variables
 def run(arguments: list[str]) -> int:
     """Run one command line and return its exit code."""
+    ARGUMENTS.set(arguments)
     try:
         return _run("", arguments)
     except KeyboardInterrupt:

@@ -204,11 +204,14 @@ def search_keys(namespace: str, keys: Iterable[str], name: str) -> Search:
 def _is_session(key: str, cookie: str, namespace: str, bounds: list[str]) -> bool:
     """Return whether a key that ends with a cookie's id is its session, unlike `cart:ID`.
 
-    Another `SESSION_KEY_PREFIX` than the default is certain only if all keys begin with it.
+    Another `SESSION_KEY_PREFIX` than the default is certain only if all keys begin with it. In a
+    lone key, it must also end with a separator, or it could be the start of the id.
     """
     head = key.removesuffix(_session_id_of(cookie))
     if head == _FLASK_SESSION_HEAD or _is_django_session(key, cookie):
         return True
+    if bounds == [key, key] and head[-1:].isalnum():
+        return False
     return has_only_sessions(namespace) and _begins_all(head, bounds)
 
 

@@ -19,7 +19,8 @@ _PRIVATE_KEY: Final = re.compile(
     r"-*BEGIN [A-Z ]{0,20}PRIVATE KEY"
     r"(?s:.*?END [A-Z ]{0,20}PRIVATE KEY-*|[-A-Za-z0-9+/=\\\s]*)"
 )
-_WORD: Final = r"(?P<word>[A-Za-z0-9+/_-]{32,}+={0,2})(?![\w\\]|\.\w)"
+_WORD_LENGTH_MIN: Final = 32
+_WORD: Final = rf"(?P<word>[A-Za-z0-9+/_-]{{{_WORD_LENGTH_MIN},}}+={{0,2}})(?![\w\\]|\.\w)"
 _HEXADECIMAL: Final = re.compile(r"(?![0-9]+$)[0-9a-fA-F]{32,}")
 """A word with only digits is a number."""
 _OWN_FORM: Final = re.compile(r"[0-9a-f]{64}")
@@ -31,14 +32,25 @@ _BEFORE_ID: Final = ("cluster ", ", you to ", ", and this is ")
 _READABLE: Final = re.compile(r"[A-Z]?[a-z]{3,}|[/_-]")
 
 
-def hide_secrets(text: str) -> str:
-    """Return a text with `HIDDEN` for each private key, and each long word that looks random."""
+def hide_secrets(text: str, given: str | None = None) -> str:
+    """Return a text with `HIDDEN` for each private key, and each long word that looks random.
+
+    Args:
+        text: The text of an error.
+        given: All settings, if they are known. A word that they lack then stays, such as a key or
+            an id that a member has reported.
+    """
+
+    def hide_given(match: re.Match[str]) -> str:
+        is_given = given is None or match["word"][:_WORD_LENGTH_MIN].lower() in given.lower()
+        return _hide_word(match) if is_given else match[0]
+
     starts = [r"(?<![\w+/\\.-])", r"\\n"]
     with suppress(OSError):  # the working directory may be deleted
         # An error may show a relative path as an absolute one.
         starts.insert(0, rf"(?<![\w/]){re.escape(os.getcwd() + os.sep)}")
     pattern = rf"(?P<start>://|{'|'.join(starts)}){_WORD}"
-    return re.sub(pattern, _hide_word, _PRIVATE_KEY.sub(HIDDEN, text))
+    return re.sub(pattern, hide_given, _PRIVATE_KEY.sub(HIDDEN, text))
 
 
 def _hide_word(match: re.Match[str]) -> str:
@@ -51,9 +63,16 @@ def _hide_word(match: re.Match[str]) -> str:
     if _RECOVERED_ID.fullmatch(word) and match.string.endswith(_BEFORE_ID, 0, match.start("word")):
         return match[0]
     ends_a_key = match.string.endswith(":", 0, match.start())  # such as session:ID
-    if not ends_a_key and (_HEXADECIMAL.fullmatch(word) or _is_base64(word)):
+    is_random = _HEXADECIMAL.fullmatch(word) or _is_base64(word)
+    if is_random and not ends_a_key and not _is_absolute_path(word):
         return match["start"] + HIDDEN
     return match[0]
+
+
+def _is_absolute_path(word: str) -> bool:
+    """Return whether a word begins with a directory that exists, as /mnt/SSD1/EU_WEST does."""
+    top = re.match(r"/[^/]+/", word)
+    return top is not None and os.path.isdir(top[0])
 
 
 def _is_base64(word: str) -> bool:

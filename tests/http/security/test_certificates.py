@@ -2,6 +2,7 @@
 
 import random
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -73,3 +74,24 @@ def test_an_intermediate_that_ends_first_is_the_reported_authority(tmp_path):
     unused = make_authority("unused", ends=DAY)
     loaded, _ = files_in_use(TLSFiles(**write_files(tmp_path, issue(intermediate), [unused, root])))
     assert loaded.find_authority_validity(time.time()).ends_at == intermediate.ends_at
+
+
+def test_an_expired_cross_signature_of_a_root_of_the_system_does_no_harm(tmp_path, monkeypatch):
+    root = make_authority("root")
+    (tmp_path / "system.pem").write_bytes(root.pem)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
+    cross_signed = make_authority("root", make_authority("earlier"), ends=-DAY, renews=root)
+    intermediate = make_authority("intermediate", cross_signed)
+    files = TLSFiles(**write_files(tmp_path, issue(intermediate), []))
+    assert find_refusing_side(files, files) is None
+    assert files_in_use(files)[0].find_authority_validity(time.time()).includes(time.time())
+
+
+def test_without_key_ids_an_issuer_is_known_by_its_name():
+    root = make_authority("root")
+    own, issuer, stranger = (
+        replace(read_certificates(made.pem)[0], key_id=None, issuer_key_id=None)
+        for made in (issue(root), root, make_authority("stranger"))
+    )
+    assert own.names_as_issuer(issuer)
+    assert not own.names_as_issuer(stranger)

@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from contextlib import AsyncExitStack, asynccontextmanager
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -13,8 +14,12 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, form_cluster
 from rafthttp.http import TLSFiles
 from rafthttp.http.descriptors.accepting import SocketAcceptor
+from rafthttp.http.outgoing.dial import UnconfirmedCloseError
 from rafthttp.http.servers.listener import ServedConnections
+from rafthttp.member.links.tls_trials import TlsTrials
+from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.support.supervisor import BackgroundTasks
 
 pytestmark = [pytest.mark.slow, pytest.mark.varying]
 
@@ -142,3 +147,19 @@ async def test_a_certificate_that_no_web_server_checks_does_no_harm(tmp_path):
         assert metrics["raft_tls_expiry_timestamp_seconds", "certificate"] == ends_at
         assert metrics["raft_tls_warning_timestamp_seconds", "certificate"] == ends_at - 30 * DAY
         assert metrics["raft_tls_expiry_timestamp_seconds", "authority"] == NEW.ends_at
+
+
+@pytest.mark.parametrize(
+    ("then", "is_blamed"), [(ConnectionRefusedError(), False), (UnconfirmedCloseError(), True)]
+)
+async def test_a_crash_behind_the_handshake_is_told_from_a_refusal_by_a_second_try(then, is_blamed):
+    errors = [PeerUnreachableError("closed"), PeerUnreachableError("again")]
+    errors[0].__cause__ = UnconfirmedCloseError()
+    errors[1].__cause__ = then
+    raft = Mock(id="n1")
+    raft.get_configuration().configuration = [Mock(id="n2")]
+    layer = Mock(try_connection=AsyncMock(side_effect=errors))
+    trials = TlsTrials(raft, layer, Mock(), BackgroundTasks("n1"))
+    await trials.answer()
+    await until(lambda: layer.try_connection.await_count == 2, "the second try")
+    assert [link.works for link in trials.links] == ([False] if is_blamed else [])

@@ -65,7 +65,7 @@ def get(options: Namespace) -> None:
 
 def put_options(parser: Parser) -> None:
     """Add the options."""
-    parser.name_argument(*_KEY)
+    parser.name_argument(*_KEY, creates=True)
     parser.argument("value", "VALUE", "by default it is read from stdin", required=False)
     parser.option("--file", "FILE", "read the value from a file", file_path)
     parser.option(

@@ -95,6 +95,9 @@ def find_authorities(
     These are the issuers of the first certificate of `chain`, up to its root. A file may hold
     other authorities, and earlier copies of a renewed one, whose end does no harm. If no trusted
     authority is among the issuers, the one that lasts longest stands for them all.
+
+    Without `trusted`, only the first issuer counts. The system may trust the next one itself, and
+    OpenSSL then ignores the rest of the chain, such as a cross-signature that has expired.
     """
 
     def lasting(certificate: Certificate) -> tuple[bool, float]:
@@ -114,7 +117,7 @@ def find_authorities(
         path.append(max(issuers, key=lambda issuer: (issuer in trusted, lasting(issuer))))
     if trusted and not any(certificate in trusted for certificate in path):
         return [*path[1:], max(trusted, key=lasting)]
-    return path[1:]
+    return path[1:] if trusted else path[1:2]
 
 
 def _parse_certificate(der: bytes) -> Certificate:

@@ -1,11 +1,15 @@
 """A leader warns of a follower that has lost entries which it had acknowledged, and of no other."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from harness.clocks.virtual_time import in_virtual_time
 from harness.pages.markdown import assert_event_is_documented
 from harness.raft.memory_cluster import MemoryCluster
 from rafthttp.raft.core.replication import Progress
+from rafthttp.raft.errors import RemoteError
+from rafthttp.raft.runtime.peers.reachability import Reachability
 from rafthttp.raft.types import LogWrite
 
 
@@ -75,3 +79,12 @@ def test_a_snapshot_that_is_acknowledged_before_its_entries_arrive_is_no_loss():
     progress = acknowledged_up_to(10)
     progress.snapshot_sent(20, 2)
     assert progress.take_loss(20, 10) == 0
+
+
+async def test_a_failed_disk_is_forgotten_in_the_next_term():
+    core = Mock(term=3)
+    reachability = Reachability(core, Mock())
+    reachability.vote_failed(Mock(id="n2"), RemoteError("[disk-failed] the disk has failed"))
+    assert reachability.failed_disks() == ["n2"]
+    core.term = 4  # only the next leader would hear of a repair
+    assert reachability.failed_disks() == []

@@ -14,6 +14,7 @@ from typing import Final
 from rafthttp.contrib.options import qualify_name
 from rafthttp.contrib.signing import HASHED, storable
 from rafthttp.features.cache.policies import DJANGO_KINDS, has_only_sessions, has_sessions
+from rafthttp.features.feature import shortened
 from rafthttp.raft.errors import one_line
 
 _DJANGO_KIND: Final = rf"/(?:{'|'.join(DJANGO_KINDS)})(?:@(?P<app>[^/]+))?"
@@ -22,6 +23,8 @@ _DJANGO_LOCK: Final = re.compile(rf"(?P<namespace>.+?{_DJANGO_KIND})/(?P<key>.+)
 _DJANGO_SESSION: Final = re.compile(r"django\.contrib\.sessions\.cache(?:d_db)?")
 _ANY_DJANGO_HEAD: Final = r":[^:]*:|[^:]+:-?\d+:"
 """For an unknown `KEY_PREFIX`. It ends at the second colon, because a name may have colons, too."""
+_SHORTENED_LENGTHS: Final = (80, 200)
+"""`status` shortens the names of held locks to the first, and other names to the second."""
 _FLASK_CACHE_NAMESPACE: Final = "cachelib"
 _FLASK_CACHE_HEAD: Final = "flask_cache_"
 _FLASK_SESSION_HEAD: Final = "session:"
@@ -33,8 +36,16 @@ _RANDOM_ID: Final = re.compile(r"(?=.*[a-z])(?=.*[A-Z])[\w-]{22,}", re.ASCII)
 
 def find_shown(text: str, names: Iterable[str]) -> list[str]:
     """Return the name that is this text, or else all names that a terminal shows as this text."""
-    found = [name for name in names if text in (name, one_line(name))]
+    found = [name for name in names if text == name or _is_shown_as(name, text)]
     return [text] if text in found else found
+
+
+def _is_shown_as(name: str, text: str) -> bool:
+    """Return whether a table shows a name so: with escapes, without outer spaces, or shortened."""
+    forms = [name]
+    if "…" in text:
+        forms += [shortened(name, length_max) for length_max in _SHORTENED_LENGTHS]
+    return any(text in (one_line(form), one_line(form).strip()) for form in forms)
 
 
 def find_namespaces(name: str, app: str, known: Container[str]) -> list[list[str]]:

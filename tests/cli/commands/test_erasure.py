@@ -1,6 +1,7 @@
 """`rafthttp snapshot --erase --all` reaches every member, and never calls an unsure one done."""
 
 import json
+import signal
 from http import HTTPStatus
 
 import msgspec
@@ -169,8 +170,11 @@ def test_a_server_that_knows_no_members_is_asked_itself(cluster, run):
     assert run("--erase", "--all", code=1)[-1].endswith("n1 has erased nothing")
 
 
-def test_ctrl_c_still_gives_the_table(cluster, run):
-    cluster.events["n1"] = [KeyboardInterrupt()]
+@pytest.mark.parametrize(
+    "event", [KeyboardInterrupt(), lambda: signal.raise_signal(signal.SIGTERM)]
+)
+def test_ctrl_c_or_term_still_gives_the_table(cluster, run, event):
+    cluster.events["n1"] = [event]
     interrupted, done, not_asked = run("--erase", "--all", code=130)[-3:]
     assert "not done the command was interrupted. The erasure may be partial" in interrupted
     assert done == "n2 127.0.0.1:2 done -"

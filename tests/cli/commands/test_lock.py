@@ -17,6 +17,7 @@ from rafthttp import AsyncClient, LockLostError, Outcome, TimedOutError, cli
 from rafthttp.cli.commands import lock as command
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.feature import shortened
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.locks.state import REVOKED_CLAIMS_SINCE
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
@@ -291,6 +292,16 @@ async def test_each_listed_name_releases_its_own_lock(tmp_path, capsys):
             await operator.run("release", shown, "--yes")
             assert operator.revoked() == fences[:count]
         assert len(rows) == len(names)
+
+
+@pytest.mark.parametrize("name", ["https://shop.example/orders/" + "y" * 70, "import "])
+async def test_a_name_that_a_table_has_cut_short_releases_its_lock(tmp_path, capsys, name):
+    shown = shortened(name, 80).strip()  # as in `status`
+    async with operating(tmp_path, capsys) as operator:
+        fence = await operator.claim(name)
+        assert (await operator.run("list", shown))[1].startswith(name.strip())
+        await operator.run("release", shown, "--yes")
+        assert operator.revoked() == [fence]
 
 
 async def test_an_exact_name_wins_and_an_unclear_one_releases_nothing(tmp_path, capsys):

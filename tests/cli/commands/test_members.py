@@ -53,3 +53,13 @@ async def test_a_member_is_made_leader_and_removed_by_its_url(tmp_path, monkeypa
         ):
             assert await asyncio.to_thread(cli.run, [*words, *at]) == 0
             assert request.call_args.args[1] == member.id != member.address
+
+
+@pytest.mark.slow
+async def test_a_backup_with_a_short_timeout_says_that_its_member_has_left(tmp_path, capsys):
+    async with TypedNodes(tmp_path, Empty, 3) as nodes:
+        node = nodes.running[0]
+        await node.leave()
+        at = ["--timeout=3", "--url", node.address, "--secret-file", str(tmp_path / "secret")]
+        assert await asyncio.to_thread(cli.run, ["backup", str(tmp_path / "b.tar.gz"), *at]) != 0
+    assert "left its cluster" in capsys.readouterr().err

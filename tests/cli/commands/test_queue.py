@@ -17,6 +17,7 @@ from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, QueueFullError, cli
 from rafthttp.client.features.queues import ClientConsumer
+from rafthttp.features.feature import shortened
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.arguments import write_body
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
@@ -258,12 +259,12 @@ async def test_the_list_has_all_pages_and_nothing_is_done_without_a_quorum(tmp_p
 @pytest.mark.slow
 async def test_a_listed_name_means_its_queue_unless_another_has_exactly_that_name(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
-        names = ["-mail", "a\xa0b", "b\n", r"b\n", "c\n\t", "c\\n\t"]
+        names = ["x" * 205, "-mail", "a\xa0b", "b\n", r"b\n", "c\n\t", "c\\n\t"]
         for name in names:
             await operator.node._ask(calls.put(name, b"body"))
         assert len(await operator.run("queue", "list", r"a\xa0")) == 2
         assert "body" in (await operator.run("queue", "show", r"a\xa0b"))[1]
-        for text in ("-mail", r"a\xa0b", r"b\n"):
+        for text in ("-mail", r"a\xa0b", r"b\n", shortened("x" * 205)):
             await operator.run("queue", "purge", text, "--yes")
         (line,) = await operator.run("queue", "purge", r"c\n\t", code=1)
         assert all(repr(name) in line for name in names[-2:])

@@ -1,6 +1,7 @@
 """Autopilot: its decisions as tables, and the changes that it makes in real clusters."""
 
 import asyncio
+import ssl
 import time
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -32,7 +33,12 @@ from rafthttp import (
 )
 from rafthttp.member.membership.autopilot import Autopilot, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
-from rafthttp.raft.errors import PeerUnreachableError, RemoteError, UnknownLeaderError
+from rafthttp.raft.errors import (
+    PeerUnreachableError,
+    RemoteError,
+    TransportError,
+    UnknownLeaderError,
+)
 from rafthttp.support.supervisor import BackgroundTasks
 
 # -- the decision
@@ -369,6 +375,13 @@ async def test_only_the_leader_reports_health() -> None:
 # -- before a removal, against a small model of a server
 
 
+def refused_certificate(verify_code: int) -> TransportError:
+    error = TransportError("no TLS connection")
+    error.__cause__ = ssl.SSLCertVerificationError()
+    error.__cause__.verify_code = verify_code
+    return error
+
+
 class ModelRaft:
     """The leader of five servers, of which n5 is silent.
 
@@ -447,6 +460,8 @@ class ModelRaft:
             ({"answer": "n9"}, True),  # another server is at its address
             ({"answer": "n5"}, False),
             ({"answer": RemoteError("this server has no state")}, False),
+            ({"answer": refused_certificate(10)}, False),  # it has expired
+            ({"answer": refused_certificate(20)}, True),  # it is a stranger's
             ({"leads": False}, False),
             ({"heard_again": True}, False),
         ],

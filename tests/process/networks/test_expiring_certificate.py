@@ -139,7 +139,9 @@ def test_three_members_live_through_a_certificate_that_expires(tmp_path):
         code, _ = operator.wait_for_status(
             leader,
             "the refused files",
-            lambda overview: "previous TLS files" in overview["detail"] and overview["healthy"],
+            lambda overview: (
+                "keeps the previous ones" in overview["detail"] and overview["healthy"]
+            ),
         )
         assert code == 0
         operator.renew(faulty)

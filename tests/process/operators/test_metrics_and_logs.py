@@ -39,6 +39,7 @@ TLS_METRICS = "raft_tls_"
 def rows(page: str) -> list[list[str]]:
     """Return the cells of the rows of a page's tables that begin with code."""
     text = (ROOT / page).read_text()
+    text = re.sub(r"(?m)^\| the error says \|.*\n(\|.*\n)+", "", text)  # these are no log lines
     lines = [line for line in text.splitlines() if line.startswith("| `")]
     return [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in lines]
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import signal
+import threading
 from argparse import Namespace
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -39,7 +42,8 @@ def erase_one(options: Namespace) -> ExitCode:
     """Erase on the member of `--url`."""
     target = read_only_target(options, "snapshot")
     try:
-        erasure = _erase(options, target)
+        with _interrupted_by_term():
+            erasure = _erase(options, target)
     except KeyboardInterrupt:
         note(f"rafthttp: interrupted. {PARTIAL_ERASURE}")
         raise
@@ -54,7 +58,8 @@ def erase_all(options: Namespace) -> ExitCode:
     """Erase on each member, and say which are done, even after Ctrl-C."""
     cluster = _ClusterErasure(options)
     try:
-        cluster.run()
+        with _interrupted_by_term():
+            cluster.run()
     finally:
         members = list(cluster.members.values())
         is_complete = all(member.erasure is not None for member in members)
@@ -63,6 +68,19 @@ def erase_all(options: Namespace) -> ExitCode:
         else:
             out_lines(_summarize(members))
     return ExitCode.DONE if is_complete else ExitCode.FAILED
+
+
+@contextmanager
+def _interrupted_by_term() -> Generator[None]:
+    """Treat TERM like Ctrl-C, so that a job that is stopped also says what is not done."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)  # noqa: TID251 - our own process
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)  # noqa: TID251
 
 
 class _ClusterErasure:

@@ -16,7 +16,7 @@ from rafthttp.cli.options import number
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_app
-from rafthttp.contrib.stored_names import lock_spellings, search_locks
+from rafthttp.contrib.stored_names import find_shown, lock_spellings, search_locks
 from rafthttp.features.locks.claims import NAME_LENGTH_MAX, check_name
 from rafthttp.features.locks.holders import LISTED_MAX, ListCall, ListedLock, RevokeCall
 from rafthttp.features.text import duration_text, table, time_text
@@ -67,6 +67,8 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
 
 
 def _begins_with(lock: ListedLock, prefix: str) -> bool:
+    if find_shown(prefix, [lock.name]):
+        return True
     return any(one_line(name).startswith(one_line(prefix)) for name in lock_spellings(lock.name))
 
 

@@ -23,7 +23,7 @@ from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
 from rafthttp.http.passwords import quoted
 from rafthttp.raft.errors import ConfigError, RaftHttpError
-from rafthttp.raft.support.inputs import unquoted
+from rafthttp.raft.support.inputs import parse_file_path, unquoted
 from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
 
 
@@ -144,12 +144,14 @@ def _export_settings(options: Namespace) -> None:
         os.environ["RAFTHTTP_MEMBERS"] = options.members
     if options.advertise is not None:
         os.environ["RAFTHTTP_ADDRESS"] = options.advertise
+    reads_dir = os.environ.get("RAFTHTTP_READS_DIR", "")
     paths = {
         "RAFTHTTP_DATA_DIR": options.data_dir,
         "RAFTHTTP_SECRET_FILE": options.secret_file,
         "RAFTHTTP_TLS_CA": options.tls_ca,
         "RAFTHTTP_TLS_CERT": options.tls_cert,
         "RAFTHTTP_TLS_KEY": options.tls_key,
+        "RAFTHTTP_READS_DIR": parse_file_path(reads_dir) if unquoted(reads_dir) else None,
     }
     for variable, path in paths.items():
         if path is not None:

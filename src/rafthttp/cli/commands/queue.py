@@ -70,11 +70,20 @@ def _is_deploying(options: Namespace) -> bool:
 
 def _find_queues(client: Client, prefix: str) -> Iterable[Figures]:
     """Return the queues whose names begin so, or else those that the list shows so."""
-    if "\\" not in prefix:
+    if not _may_be_altered(prefix):
         return _read_queues(client, prefix)
     queues = [*_read_queues(client)]
     exact = [queue for queue in queues if queue.name.startswith(prefix)]
-    return exact or [queue for queue in queues if one_line(queue.name).startswith(prefix)]
+    return exact or [
+        queue
+        for queue in queues
+        if one_line(queue.name).startswith(prefix) or find_shown(prefix, [queue.name])
+    ]
+
+
+def _may_be_altered(text: str) -> bool:
+    """Return whether a text may be a name that was shown with escapes, or shortened."""
+    return "\\" in text or "…" in text
 
 
 def _read_queues(client: Client, prefix: str = "") -> Iterator[Figures]:
@@ -235,8 +244,8 @@ def _note_lower_total(queue_limit: int, total_limit: int | None) -> None:
 
 
 def _stored_name(client: Client, text: str) -> str:
-    """Return the name that the list shows as this text, with escapes; or else the text."""
-    if "\\" not in text:
+    """Return the name that the list shows as this text, or else the text."""
+    if not _may_be_altered(text):
         return text
     names = find_shown(text, (queue.name for queue in _read_queues(client)))
     if len(names) > 1:

@@ -135,6 +135,7 @@ async def connect(
 
 
 # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED, _HOSTNAME_MISMATCH and _IP_ADDRESS_MISMATCH.
+_NOT_VALID_YET: Final = 9
 _EXPIRED: Final = 10
 _WRONG_NAME: Final = (62, 64)
 _MAYBE_REFUSED: Final = "it may have refused the client certificate, or need one"
@@ -171,6 +172,17 @@ def _tls_failure(error: ssl.SSLError, name: str) -> str:
     if "EOF" in (error.reason or ""):
         return f"it broke off the handshake ({error.reason}); {_MAYBE_STOPPED}"
     return str(error.reason or error)
+
+
+def is_certificate_outdated(error: BaseException) -> bool:
+    """Return whether a connection has failed because of the dates of the server's certificate.
+
+    OpenSSL checks those last, so the certificate has the right name and a trusted authority.
+    """
+    cause = error.__cause__
+    while cause is not None and not isinstance(cause, ssl.SSLCertVerificationError):
+        cause = cause.__cause__
+    return cause is not None and cause.verify_code in (_NOT_VALID_YET, _EXPIRED)
 
 
 def is_alert(error: BaseException | None) -> bool:

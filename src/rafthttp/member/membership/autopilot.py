@@ -18,6 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass, fields
 from typing import Final, NamedTuple, SupportsFloat, cast
 
+from rafthttp.http.outgoing.dial import is_certificate_outdated
 from rafthttp.member.membership.health import (
     ClusterHealth,
     HealthCounter,
@@ -344,7 +345,8 @@ class Autopilot:
                 self._answering.add(server.id)
                 _log.warning(
                     "%s: autopilot does not remove %s: it has been silent for %.0f s, but answers"
-                    " when it is dialled. Restart it, or remove it by hand",
+                    " when it is dialled. See `rafthttp status`, and restart it or renew its"
+                    " certificate, or else remove it by hand",
                     self._raft.id,
                     server.id,
                     server.silent_for,
@@ -381,8 +383,8 @@ class Autopilot:
             )
         except RemoteError:
             return True  # it refuses, as a server does that has lost its state
-        except TransportError:
-            return False
+        except TransportError as error:
+            return is_certificate_outdated(error)  # a renewal brings it back
         return answering_id == server.id
 
     def _list_health(self) -> tuple[ServerHealth, ...]:

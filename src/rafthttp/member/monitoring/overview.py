@@ -330,7 +330,8 @@ def _describe_tls_files(reports: Mapping[str, ServerReport], unix_now: float) ->
     """Return sentences about certificates that end, and about renewals that were refused."""
     files = {name: report.tls for name, report in reports.items() if report.tls is not None}
     refusals = [
-        f"{name} keeps its previous TLS files until it restarts: {tls.renewal_error}."
+        f"Do not restart {name} before you mend its TLS files. It keeps the previous ones until"
+        f" then: {tls.renewal_error}."
         for name, tls in sorted(files.items())
         if tls.renewal_error is not None
     ]

@@ -18,7 +18,13 @@ from rafthttp.cli.commands.status import describe
 from rafthttp.features.cache import evictions
 from rafthttp.features.cache import feature as member
 from rafthttp.features.cache.namespace import Namespace
-from rafthttp.features.cache.report import NamespaceFigures, figures_of, summarize_cache
+from rafthttp.features.cache.records import INTEGER_MAX
+from rafthttp.features.cache.report import (
+    NamespaceFigures,
+    cache_metrics,
+    figures_of,
+    summarize_cache,
+)
 from rafthttp.host.copy import worker_parts
 from rafthttp.member.monitoring import poll
 
@@ -91,6 +97,21 @@ async def test_all_places_show_the_figures_and_the_name_as_text_and_no_value(cap
     (text,) = (one.getMessage() for one in warnings(caplog))
     assert text.isprintable()
     assert re.search("forged.* raise its size_max, which is 500 bytes", text)
+
+
+async def test_a_namespace_without_a_limit_shows_none():
+    spaces = {"chords": Namespace(size_bytes_max=INTEGER_MAX), "a": Namespace(size_bytes_max=1000)}
+    figures = figures_of(spaces, [])
+    summary = summarize_cache(figures)
+    assert {one.name: one.size_bytes_max for one in summary.listed} == {"a": 1000, "chords": None}
+    samples = {family.name: dict(family.samples) for family in cache_metrics(figures)}
+    assert samples["cache_limit_bytes"] == {"a": 1000}
+    assert samples["cache_keys"] == {"a": 0, "chords": 0}
+    as_of_release_0_11 = msgspec.structs.replace(summary, listed=figures[:1])
+    async with Node(Empty) as node:
+        overview = msgspec.structs.replace(await node.overview(), cache=as_of_release_0_11)
+    *_, row, _ = describe(msgspec.to_builtins(overview))
+    assert " ".join(row.split()) == "chords 0 0 B - 0 0 0"
 
 
 async def test_a_thousand_namespaces_give_a_bounded_overview_with_the_evicting_one_first():

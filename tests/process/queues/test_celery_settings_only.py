@@ -67,6 +67,15 @@ def test_a_producer_beat_inspect_and_flower_work(site):
     wait_until(has_seen_success)
 
 
+def test_a_worker_and_its_probe_need_only_the_url(site):
+    site.url += "/shop"
+    site.worker("solo", "-n", "first@test", broker_transport=None, result_backend=None)
+    assert site.start("call", "note_patience", broker_transport=None).wait(TIMEOUT_SECONDS) == 0
+    assert wait_until(site.runs) == ["patient"]
+    probe = [sys.executable, "-m", "celery", "-b", site.url, "inspect", "ping", "-d", "first@test"]
+    Program.run([*probe, "-t", str(TIMEOUT_SECONDS)], check=True, timeout=2 * TIMEOUT_SECONDS)
+
+
 @pytest.mark.gate
 def test_a_starting_node_learns_from_the_settings_that_views_may_block_its_loop():
     program = """

@@ -10,6 +10,7 @@ Without the last two, Celery drops a running task when its process is killed.
 
 kombu has no entry point for transports, so it needs the first setting, or an import of this
 package. A worker loads its transport before it sends `worker_init`, so both have the same effect.
+Only the command `celery` needs neither (`contrib/celery_plugin.py`).
 """
 
 from typing import Any

@@ -10,8 +10,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.records import INTEGER_MAX
 from rafthttp.features.feature import Counts, Family, shortened
 
 LISTED_MAX: Final = 100
@@ -24,7 +26,8 @@ class NamespaceFigures(Struct, frozen=True):
     Attributes:
         keys: how many it has, with expired ones that were not yet removed.
         size_bytes: how much they count towards the limit.
-        size_bytes_max: the limit; None for a namespace that was only read.
+        size_bytes_max: the limit; None for a namespace that was only read, and in a summary also
+            for one without a limit.
         hits: how many keys reads have found, since each member started.
         misses: how many they have not found.
         evictions: how many keys the limit has removed before their time.
@@ -126,8 +129,17 @@ def summarize_cache(figures: Sequence[NamespaceFigures]) -> CacheSummary:
         sum(one.keys for one in figures),
         sum(one.size_bytes for one in figures),
         sum(one.evictions for one in figures),
-        heapq.nsmallest(LISTED_MAX, figures, key=_rank),
+        [_as_shown(one) for one in heapq.nsmallest(LISTED_MAX, figures, key=_rank)],
     )
+
+
+def has_limit(size_bytes_max: int | None) -> bool:
+    """Return whether a `size_max` is a limit. The largest one stands for none, as for chords."""
+    return size_bytes_max is not None and size_bytes_max < INTEGER_MAX
+
+
+def _as_shown(figures: NamespaceFigures) -> NamespaceFigures:
+    return figures if has_limit(figures.size_bytes_max) else replace(figures, size_bytes_max=None)
 
 
 def _rank(one: NamespaceFigures) -> tuple[bool, int, str]:
@@ -137,10 +149,11 @@ def _rank(one: NamespaceFigures) -> tuple[bool, int, str]:
 def cache_metrics(read: Sequence[NamespaceFigures]) -> Iterator[Family]:
     """Yield all namespaces: a counter that came and went with a ranking would have gaps."""
     stored = [one for one in read if one.size_bytes_max is not None]
+    limited = [one for one in stored if has_limit(one.size_bytes_max)]
     for name, text, field, spaces, is_counter in (
         ("keys", "Keys in a namespace of the cache.", "keys", stored, False),
         ("size_bytes", "What they count towards its limit.", "size_bytes", stored, False),
-        ("limit_bytes", "The size_max of a namespace.", "size_bytes_max", stored, False),
+        ("limit_bytes", "The size_max of a namespace.", "size_bytes_max", limited, False),
         ("evictions", "Keys that the limit has removed.", "evictions", stored, True),
         ("hits", "Keys that reads on this node have found.", "hits", read, True),
         ("misses", "Keys that reads on this node have not found.", "misses", read, True),

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
+from rafthttp.features.cache.report import has_limit
 from rafthttp.features.text import size_text, table
 
 _COLUMNS: Final = ("cache namespace", "keys", "size", "limit", "hits", "misses", "evictions")
@@ -35,6 +36,6 @@ def _local_reads(member: dict[str, Any]) -> list[object]:
 
 def _namespace(one: dict[str, Any]) -> list[object]:
     limit = one["size_bytes_max"]
-    sizes = size_text(one["size_bytes"]), None if limit is None else size_text(limit)
+    sizes = size_text(one["size_bytes"]), size_text(limit) if has_limit(limit) else None
     counts = [f"{one[key]:,}" for key in ("hits", "misses", "evictions")]
     return [one["name"], f"{one['keys']:,}", *sizes, *counts]

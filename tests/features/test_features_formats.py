@@ -56,12 +56,12 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "93018c7e1ef83b4ca0526c03756c8f74"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "4351ae6c227ee2a6f2da7b6a711daa99"
     names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
         change_queues compare confirm_lease_members consume declare end end_attempt end_drain
         end_pause expire expire_all find_holders mark_cache_reads poll_clocks release renew
-        report_clock request_run revoke_claim rewind_cache share_cache trim_cache unshare_cache
-        withdraw"""
+        renew_for report_clock request_run revoke_claim rewind_cache share_cache trim_cache
+        unshare_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
@@ -73,7 +73,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x8F1CB297
+    assert crc32(snapshot_of(used_state())) == 0x80AC6813
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -108,6 +108,8 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.Release("a", "r"), ["release", "a", "r"]),
         (locks.Change([locks.Release("a", "r")]), ["change", [["release", "a", "r"]]]),
         (locks.RenewAll([7]), ["renewall", [7]]),
+        (locks.CanRenewFor(), ["canrenewfor"]),
+        (locks.RenewFor(7, 0.5, 2), ["renewfor", 7, 0.5, 2]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
         (

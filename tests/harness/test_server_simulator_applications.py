@@ -56,9 +56,9 @@ def test_a_deadline_that_ends_with_the_renewing_task_is_found(
 ) -> None:
     renew_all = LockKeeper._renew_all
 
-    async def with_the_timers(keeper, tasks):
+    async def with_the_timers(keeper):
         try:
-            await renew_all(keeper, tasks)
+            await renew_all(keeper)
         finally:
             for timer in keeper._timers.values():
                 timer.cancel()

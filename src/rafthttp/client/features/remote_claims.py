@@ -10,6 +10,7 @@ import asyncio
 import math
 from bisect import bisect_left, insort
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final
@@ -21,7 +22,7 @@ from rafthttp.features.locks import requests as messages
 from rafthttp.features.locks.claims import Asking, ClaimPosition, Leaving, LockQueue, read_clock
 from rafthttp.features.locks.leases import LockLease
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
-from rafthttp.raft.errors import OverloadedError, RaftError
+from rafthttp.raft.errors import OverloadedError, RaftError, VersionError
 
 _ATTEMPTS: Final = 4
 """An attempt may take this part of a ttl, so that two silent members cost no lock."""
@@ -52,6 +53,9 @@ class RemoteClaims:
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self._old_until = -math.inf
+        self._can_renew_for = False
+        self._ask_renew_for_at = -math.inf
+        """When to ask again whether the members know `RenewFor`."""
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX // 4)
         self._wakes: dict[LockLease, Callable[[], None]] = {}
         self._queues: dict[str, list[LockLease]] = {}
@@ -97,6 +101,27 @@ class RemoteClaims:
             if isinstance(answer, RaftError):
                 raise answer
         return [fence for fence, exists in zip(fences, answers, strict=True) if exists]
+
+    async def can_renew_for(self, seconds: float) -> bool:
+        """Ask a member, and remember its answer (`Claims.can_renew_for`)."""
+        if not self._can_renew_for and read_clock() >= self._ask_renew_for_at:
+            request = messages.CanRenewFor()
+            with suppress(UnknownRequestError):
+                self._can_renew_for = await self._sender.send(request, seconds, may_be_unknown=True)
+            self._ask_renew_for_at = read_clock() + _OLD_SECONDS
+        return self._can_renew_for
+
+    async def renew_for(self, fence: int, ttl: float, serial: int, seconds: float) -> bool:
+        """Renew a claim with another ttl (`Claims.renew_for`)."""
+        request = messages.RenewFor(fence, ttl, serial)
+        try:
+            is_kept: bool = await self._sender.send(
+                request, seconds, min(ttl, seconds) / _ATTEMPTS, may_be_unknown=True
+            )
+        except (UnknownRequestError, VersionError):  # another cluster has these addresses now
+            self._can_renew_for = False
+            raise
+        return is_kept
 
     def watch(self, lease: LockLease, wake: Callable[[], None]) -> None:
         """Ask members about a claim (`Claims.watch`)."""

@@ -338,14 +338,13 @@ class Cache(BaseCache):
         Args:
             key: its name. A value with the same key is another thing.
             version: as for a key.
-            timeout: it is freed after so many seconds. If its process dies, that time begins again.
+            timeout: it is freed after so many seconds, also if its process dies or hangs.
                 With None, it is held until its release, or until 10 s after its process has died.
             sleep: has no effect, because waiters do not poll.
             blocking: whether to wait for it.
             blocking_timeout: for how many seconds.
             thread_local: whether only the thread that has acquired it may release it.
         """
-        del sleep
         place = self._calls.place(key, version)
         return CacheLock(
             self._cluster,
@@ -354,6 +353,7 @@ class Cache(BaseCache):
             blocking=blocking,
             blocking_timeout=blocking_timeout,
             thread_local=thread_local,
+            sleep=sleep,
         )
 
 

@@ -1,12 +1,14 @@
 """`CacheLock`: the lock of django-redis, kept as a lock of the cluster.
 
-It is no key of the cache, so neither an eviction nor `clear` frees it. The client renews it until
-its release or its timeout.
+It is no key of the cache, so neither an eviction nor `clear` frees it. Its timeout is the deadline
+of its claim, so the cluster ends it if its holder cannot. One without a timeout is renewed until
+its release.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import threading
 import time
@@ -22,6 +24,7 @@ from rafthttp.client.background import Background
 from rafthttp.client.features.locks import LocksOfClient, release_hold
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import AdapterCluster, never_definite
+from rafthttp.contrib.django.redis_errors import derive_from_redis
 from rafthttp.features import tracing
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN, read_clock
 from rafthttp.features.locks.hold import LockHold
@@ -34,12 +37,28 @@ from rafthttp.support.effects import note_effect
 
 _T = TypeVar("_T")
 
+_log: Final = logging.getLogger("rafthttp.locks")
+
 _TTL_SECONDS: Final = 10.0
 """How long a dead process keeps a lock without a timeout; the default of `Client.lock`."""
 
 
 class LockError(RaftHttpError, ValueError):
-    """A lock of the cache was not free in time, or this thread does not hold it."""
+    """A lock of the cache was not free in time, or this thread does not hold it.
+
+    Attributes:
+        message: the text, as in redis-py.
+        lock_name: the `name` of the lock.
+    """
+
+    def __init__(self, *args: object, lock_name: str | None = None) -> None:
+        derive_from_redis(LockError, LockNotOwnedError)
+        self.args = args
+        self.message = args[0] if args else None
+        self.lock_name = lock_name
+
+    def __repr__(self) -> str:
+        return Exception.__repr__(self)  # that of redis-py needs attributes of its own
 
 
 class LockNotOwnedError(LockError):
@@ -74,19 +93,21 @@ class _Acquisition:
         hold.enter()
         try:
             await self.keeper.take(hold)
+            if timeout:
+                await self.keeper.prepare_deadline(hold)
+                await self._end_at(read_clock() + timeout, waits=True)
         except BaseException as error:
             self._end()
             if isinstance(error, TimedOutError) and hold.lease and not hold.lease.is_first:
                 return False
             raise
-        if timeout:
-            self._end_at(read_clock() + timeout)
         return True
 
-    async def extend(self, seconds: float, replaces: bool) -> bool:
-        if is_owned := self.is_owned:
-            self._end_at((read_clock() if replaces else self.ends) + seconds)
-        return is_owned
+    async def extend(self, seconds: float, *, replaces: bool, waits: bool) -> bool:
+        if not self.is_owned:
+            return False
+        await self._end_at((read_clock() if replaces else self.ends) + seconds, waits=waits)
+        return self.is_owned or read_clock() >= self.ends
 
     async def end(self) -> None:
         """Give the lock back in the background, unless that is done."""
@@ -100,11 +121,12 @@ class _Acquisition:
         self.finalizer = weakref.finalize(lock, self.background.post, end)
         self.finalizer.atexit = False  # a daemon thread may still work in its block
 
-    def _end_at(self, ends: float) -> None:
+    async def _end_at(self, ends: float, *, waits: bool) -> None:
         if self.timer is not None:
             self.timer.cancel()
         self.ends = ends
         self.timer = asyncio.get_running_loop().call_later(ends - read_clock(), self._end)
+        await self.keeper.set_deadline(self.hold, ends, waits=waits)
 
     def _end(self) -> None:
         _end_hold(self.keeper, self.hold)
@@ -122,17 +144,21 @@ class CacheLock:
         blocking: bool,
         blocking_timeout: float | None,
         thread_local: bool,
+        sleep: float = 0.1,
     ) -> None:
         self.name = name
         self.timeout = timeout
         self.blocking = blocking
         self.blocking_timeout = blocking_timeout
+        self.sleep = sleep
+        self.thread_local = bool(thread_local)
+        self.raise_on_release_error = True
         self._cluster = cluster
         self._local: Any = threading.local() if thread_local else SimpleNamespace()
 
     def __enter__(self) -> Self:
         if not self.acquire():
-            raise LockError(f"the lock {self.name!r} was not free in time")
+            raise LockError(f"the lock {self.name!r} was not free in time", lock_name=self.name)
         try:
             self._held().end_when_collected(self)  # a signal's exception may end `__exit__` at once
         except BaseException:
@@ -141,7 +167,12 @@ class CacheLock:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        try:
+            self.release()
+        except LockError as error:
+            if self.raise_on_release_error:
+                raise
+            _log.warning("%s", error)
 
     def acquire(
         self,
@@ -204,13 +235,19 @@ class CacheLock:
         """Add seconds to the time that is left, or replace it. The errors are as for `release`."""
         held = self._held()
         if not self.timeout:
-            raise LockError(f"the lock {self.name!r} has no timeout that could be extended")
-        if not held.background.run(lambda _: held.extend(additional_time, replace_ttl)):
+            kind = LockError if self.timeout is None else LockNotOwnedError  # as in redis-py
+            text = f"the lock {self.name!r} has no timeout that could be extended"
+            raise kind(text, lock_name=self.name)
+        waits = not self._cluster.outage.is_known
+        extend = partial(held.extend, additional_time, replaces=replace_ttl, waits=waits)
+        if not held.background.run(lambda _: extend()):
             raise self._not_owned()
         return True
 
     def reacquire(self) -> bool:
         """Let the timeout begin again."""
+        if self.timeout == 0 and self.owned():
+            return True
         return self.extend(self.timeout or 0, replace_ttl=True)
 
     def owned(self) -> bool:
@@ -244,11 +281,13 @@ class CacheLock:
     def _held(self) -> _Acquisition:
         held: _Acquisition | None = getattr(self._local, "held", None)
         if held is None:
-            raise LockError(f"the lock {self.name!r} was not acquired here, or is released already")
+            text = f"the lock {self.name!r} was not acquired here, or is released already"
+            raise LockError(text, lock_name=self.name)
         return held
 
     def _not_owned(self) -> LockNotOwnedError:
         return LockNotOwnedError(
             f"the lock {self.name!r} has reached its timeout or was lost, and another process may"
-            " hold it now"
+            " hold it now",
+            lock_name=self.name,
         )

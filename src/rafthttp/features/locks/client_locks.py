@@ -43,6 +43,10 @@ class ClientLocks:
                 return bool(await claims.renew_fences([fence], seconds))
             case messages.RenewAll(fences):
                 return await claims.renew_fences(fences, seconds)
+            case messages.CanRenewFor():
+                return await claims.can_renew_for(seconds)
+            case messages.RenewFor(fence, ttl, serial):
+                return await claims.renew_for(fence, ttl, serial, seconds)
             case messages.Wait(fences, wait):
                 return await self._wait(claims, fences, wait, seconds)
             case messages.Look(name, fence, is_current):

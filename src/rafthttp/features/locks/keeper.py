@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -19,7 +19,7 @@ from rafthttp.features.locks import claims as limits
 from rafthttp.features.locks.claim_sender import ClaimSender
 from rafthttp.features.locks.claims import FENCES_MAX, Claims, read_clock
 from rafthttp.features.locks.hold import LockHold
-from rafthttp.features.locks.leases import LockLease, LockLeases
+from rafthttp.features.locks.leases import RELIED_ON, LockLease, LockLeases
 from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, one_line
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -35,6 +35,15 @@ _CLOSE_LOOK_SECONDS: Final = 0.005
 
 _RENEW_SECONDS_MAX: Final = 60.0
 """For one renewal, if the ttl is longer. One that fails is sent again."""
+
+_CONFIRM_SECONDS: Final = 2.0
+"""How long a caller waits until the cluster knows a deadline; more than an election takes."""
+
+_DEADLINE_SLACK_SECONDS: Final = 0.05
+"""A claim that expires so near to its new deadline needs no renewal for that."""
+
+_CHANGED_TTL_SECONDS_MAX: Final = 1e9
+"""A deadline may be infinite, but a claim with an infinite ttl cannot be revoked."""
 
 _TIMER_SECONDS_MAX: Final = 3600.0
 """A ttl may be infinite, and a timer may not."""
@@ -69,6 +78,7 @@ class LockKeeper:
         self._releases: dict[str, set[asyncio.Future[None]]] = {}
         self._must_look = asyncio.Event()
         self._look_at = math.inf
+        self._tasks: BackgroundTasks
 
     @property
     def is_silent(self) -> bool:
@@ -77,8 +87,9 @@ class LockKeeper:
 
     def start(self, tasks: BackgroundTasks) -> None:
         """Start the background tasks."""
+        self._tasks = tasks
         tasks.keep("asks for locks and releases them", self._sender.run)
-        tasks.keep("renews locks", partial(self._renew_all, tasks))
+        tasks.keep("renews locks", self._renew_all)
 
     async def take(self, hold: LockHold) -> None:
         """Wait until a lock is held. `give_back` must follow, also after an error.
@@ -115,6 +126,36 @@ class LockKeeper:
             # The claim is old or gone. The same request renews it, or takes the last place.
             self._leases.drop(lease)
             lease, holder = await self._ask(hold)
+
+    async def prepare_deadline(self, hold: LockHold) -> None:
+        """Find out whether the cluster can change the ttl of a lock that was just taken."""
+        if (lease := hold.lease) is not None:
+            with suppress(RaftError):  # the ttl stays, as with members of an earlier release
+                seconds = min(lease.ttl / 4, self.timeout, _CONFIRM_SECONDS)
+                if await self._claims.can_renew_for(seconds):
+                    lease.changes_ttl = True
+
+    async def set_deadline(self, hold: LockHold, deadline: float, *, waits: bool = True) -> None:
+        """Let the claim of a held lock expire at a time of `read_clock`, and not before.
+
+        Args:
+            hold: that has its lock. To free it on time, `give_back` should follow at the deadline.
+            deadline: which replaces an earlier one.
+            waits: whether to wait until the cluster knows it. If not, or if the cluster does not
+                answer soon, it is told in the background.
+        """
+        lease = hold.lease
+        now = read_clock()
+        if lease is None or not lease.is_held(now):
+            return
+        self._leases.set_deadline(lease, deadline, now)
+        expires = lease.valid_until + (1 - RELIED_ON) * lease.ttl
+        is_known = abs(expires - now - _ttl_until(deadline, now)) <= _DEADLINE_SLACK_SECONDS
+        if lease.changes_ttl and not is_known:
+            renewal = self._start_ttl_change(lease, now)
+            if waits:
+                await asyncio.wait({renewal}, timeout=min(self.timeout, _CONFIRM_SECONDS))
+        self._look_soon()
 
     def give_back(self, hold: LockHold) -> asyncio.Future[None] | None:
         """Begin to release a lock, or the place in its queue. Return the end of that, if any."""
@@ -314,23 +355,43 @@ class LockKeeper:
         for hold in [one for one in self._timers if not (one.lease and one.lease.is_held(now))]:
             self._lose(hold)
 
-    async def _renew_all(self, tasks: BackgroundTasks) -> None:
+    async def _renew_all(self) -> None:
         while True:
             self._must_look.clear()
             now = read_clock()
             if due := self._leases.due(now):
                 self._lose_ended()  # timers stand still while the machine is suspended
-            for first in range(0, len(due), FENCES_MAX):
-                tasks.start("sends a renewal", self._renew(due[first : first + FENCES_MAX], now))
+            for lease in due:
+                if lease.changes_ttl and not lease.is_removed:
+                    self._start_ttl_change(lease, now)
+            plain = [lease for lease in due if not lease.changes_ttl]
+            for first in range(0, len(plain), FENCES_MAX):
+                some = plain[first : first + FENCES_MAX]
+                send = partial(self._claims.renew, some)
+                self._tasks.start("sends a renewal", self._renew(some, now, send))
             self._look_at = self._leases.look_at(now)
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(self._look_at - now, _TIMER_SECONDS_MAX)):
                     await self._must_look.wait()
 
-    async def _renew(self, leases: list[LockLease], sent: float) -> None:
+    def _start_ttl_change(self, lease: LockLease, now: float) -> asyncio.Task[None]:
+        """Renew a claim for the time that is left until its deadline."""
+        ttl = _ttl_until(lease.deadline, now)
+        serial = self._leases.begin_ttl_change(lease, ttl, now)
+
+        async def send(seconds: float) -> list[int]:
+            is_kept = await self._claims.renew_for(lease.fence, ttl, serial, seconds)
+            self._leases.end_ttl_change(lease, ttl, serial)
+            return [lease.fence] if is_kept else []
+
+        return self._tasks.start("sends a renewal", self._renew([lease], now, send))
+
+    async def _renew(
+        self, leases: list[LockLease], sent: float, send: Callable[[float], Awaitable[list[int]]]
+    ) -> None:
         seconds = min(*(lease.ttl for lease in leases), _RENEW_SECONDS_MAX)
         try:
-            kept = await self._claims.renew(leases, seconds)
+            kept = await send(seconds)
         except BaseException as error:
             self._leases.repeat(leases, read_clock())
             self._look_soon()
@@ -391,6 +452,10 @@ class LockKeeper:
         releases.remove(release)
         if not releases:
             del self._releases[name]
+
+
+def _ttl_until(deadline: float, now: float) -> float:
+    return min(max(deadline - now, limits.TTL_SECONDS_MIN), _CHANGED_TTL_SECONDS_MAX)
 
 
 def _cancel(hold: LockHold) -> None:

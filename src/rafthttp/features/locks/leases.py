@@ -11,6 +11,11 @@ No clock is compared with that of another process. Each process measures duratio
 
 A claim that an operator has revoked gets no further renewal, so the same three steps end it.
 
+A claim may have a deadline. Each renewal then makes the time that is left its ttl, so it expires at
+the deadline whatever becomes of its holder. From the sending of such a renewal, the holder counts
+with the shorter of the two ttls, and with the new one once that is confirmed. While a member lacks
+that command, the ttl stays, and the last renewal is the first that covers the deadline.
+
 This module has no I/O. Its times are seconds of a clock that also runs while the machine is
 suspended.
 """
@@ -33,6 +38,9 @@ _FRESH_PART: Final = 0.5
 
 _FINITE_TTL_SECONDS: Final = 1e9
 """This stands in for an infinite ttl, which would never be fresh because `inf < inf` is false."""
+
+_ROUNDING_SECONDS: Final = 1e-6
+"""A lease that ends so little before its deadline covers it. Sums of floats are not exact."""
 
 RENEWALS: Final = 3
 """Renewals in each ttl: one or two may fail before a lock is lost."""
@@ -65,6 +73,9 @@ class LockLease:
             it is removed.
         is_removed: whether the claim was removed, or given up.
         is_refused: whether the cluster refused a renewal while the process still relied on it.
+        deadline: when the lock is to end.
+        changes_ttl: whether its renewals are those of `Locks.renew_for`. Once true, it stays.
+        ttl_serial: of the last such renewal that was sent.
     """
 
     name: str
@@ -76,6 +87,9 @@ class LockLease:
     is_first: bool
     is_removed: bool = False
     is_refused: bool = False
+    deadline: float = math.inf
+    changes_ttl: bool = False
+    ttl_serial: int = 0
 
     def is_held(self, now: float) -> bool:
         """Whether this process holds the lock. No other process does then."""
@@ -123,11 +137,38 @@ class LockLeases:
         due: list[LockLease] = []
         for lease in self._own:
             interval = lease.ttl / RENEWALS
-            if now + interval / 2 >= lease.renew_at and interval < math.inf:
+            if lease.changes_ttl or lease.deadline < math.inf:
+                if now >= lease.renew_at:
+                    lease.renew_at = now + interval
+                    if lease.valid_until < lease.deadline - _ROUNDING_SECONDS:
+                        _plan_last_renewal(lease, now)
+                        due.append(lease)
+            elif now + interval / 2 >= lease.renew_at and interval < math.inf:
                 lease.renew_at = now + interval
                 due.append(lease)
             self._plan(lease)
         return due
+
+    def set_deadline(self, lease: LockLease, deadline: float, now: float) -> None:
+        """Renew a claim only until the process may rely on it up to this time."""
+        lease.deadline = deadline
+        if not lease.changes_ttl and lease.valid_until < deadline:
+            lease.renew_at = min(lease.renew_at, max(_covering_time(lease), now))
+        self._plan(lease)
+
+    def begin_ttl_change(self, lease: LockLease, ttl: float, now: float) -> int:
+        """Note that a renewal with this ttl is sent, and return its serial number."""
+        lease.ttl = min(lease.ttl, ttl)
+        lease.valid_until = min(lease.valid_until, now + RELIED_ON * ttl)
+        lease.renew_at = now + lease.ttl / RENEWALS
+        lease.ttl_serial += 1
+        self._plan(lease)
+        return lease.ttl_serial
+
+    def end_ttl_change(self, lease: LockLease, ttl: float, serial: int) -> None:
+        """Note the answer to such a renewal. `confirm` must follow."""
+        if serial == lease.ttl_serial:  # else a later one may have shortened the ttl
+            lease.ttl = ttl
 
     def confirm(
         self, asked: Iterable[LockLease], kept: Iterable[int], sent: float, now: float
@@ -150,6 +191,16 @@ class LockLeases:
     def _plan(self, lease: LockLease) -> None:
         self._renew_at = min(self._renew_at, lease.renew_at)
         self._shortest_ttl = min(self._shortest_ttl, lease.ttl)
+
+
+def _covering_time(lease: LockLease) -> float:
+    """Return from when on a renewal with the present ttl covers the deadline."""
+    return lease.deadline - RELIED_ON * lease.ttl
+
+
+def _plan_last_renewal(lease: LockLease, now: float) -> None:
+    if not lease.changes_ttl and now < (last := _covering_time(lease)):
+        lease.renew_at = min(lease.renew_at, last)
 
 
 class Abandoned(NamedTuple):

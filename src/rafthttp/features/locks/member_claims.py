@@ -10,8 +10,8 @@ from typing import Final
 from rafthttp.features.locks import claims
 from rafthttp.features.locks.claims import FENCES_MAX, Asking, ClaimPosition, Leaving, LockQueue
 from rafthttp.features.locks.leases import LockLease
-from rafthttp.features.locks.state import Locks
-from rafthttp.raft.errors import CommandError, Outcome, RaftError
+from rafthttp.features.locks.state import CHANGED_TTLS_SINCE, Locks
+from rafthttp.raft.errors import CommandError, Outcome, RaftError, VersionError
 from rafthttp.state.builtin_client import ClusterClient
 
 _READ_SECONDS: Final = 2.0
@@ -56,6 +56,21 @@ class MemberClaims:
         try:
             return await self._cluster.call_within(seconds, Locks.renew, fences)
         except CommandError as error:  # a repetition whose first answer was not kept
+            raise RaftError(str(error), outcome=Outcome.UNKNOWN) from error
+
+    async def can_renew_for(self, seconds: float) -> bool:
+        """Let this copy catch up, and look at its rules (`Claims.can_renew_for`)."""
+        try:
+            await self._cluster.wait_for_version(CHANGED_TTLS_SINCE, "locks", seconds)
+        except VersionError:
+            return False
+        return self._cluster.is_active(Locks.renew_for)
+
+    async def renew_for(self, fence: int, ttl: float, serial: int, seconds: float) -> bool:
+        """Renew a claim with another ttl (`Claims.renew_for`)."""
+        try:
+            return await self._cluster.call_within(seconds, Locks.renew_for, fence, ttl, serial)
+        except CommandError as error:  # as in `renew_fences`
             raise RaftError(str(error), outcome=Outcome.UNKNOWN) from error
 
     def watch(self, lease: LockLease, wake: Callable[[], None]) -> None:

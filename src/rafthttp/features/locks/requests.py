@@ -79,4 +79,20 @@ class Look(PlainRequest, frozen=True):
     is_current: bool
 
 
-LockRequest: TypeAlias = Acquire | Renew | Release | Change | RenewAll | Wait | Look
+class CanRenewFor(PlainRequest, frozen=True):
+    """Call `Claims.can_renew_for`. The answer is its result."""
+
+
+class RenewFor(PlainRequest, frozen=True):
+    """Call `Locks.renew_for`. The answer is its result."""
+
+    fence: int
+    ttl: Annotated[float, Meta(ge=claims.TTL_SECONDS_MIN)]
+    serial: int
+
+    is_renewal = True
+
+
+LockRequest: TypeAlias = (
+    Acquire | Renew | Release | Change | RenewAll | Wait | Look | CanRenewFor | RenewFor
+)

@@ -24,6 +24,9 @@ HELD_TIMES_SINCE: Final = 15
 REVOKED_CLAIMS_SINCE: Final = 17
 """The version of `ClusterState` that has `Locks.revoke_claim` and `Claim.is_revoked`."""
 
+CHANGED_TTLS_SINCE: Final = 18
+"""The version of `ClusterState` that has `Locks.renew_for` and `Claim.ttl_serial`."""
+
 _WITHDRAWN_MAX: Final = 10_000
 """Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
 
@@ -42,6 +45,7 @@ class Claim:
             cluster had a member of an earlier release then.
         held_since: when it got the lock, in the same way; 0 while it waits.
         is_revoked: whether it can no longer be renewed (`Locks.revoke_claim`).
+        ttl_serial: of the last `Locks.renew_for` that has changed its ttl.
     """
 
     name: str
@@ -52,6 +56,7 @@ class Claim:
     since: int = 0
     held_since: int = 0
     is_revoked: bool = False
+    ttl_serial: int = 0
 
 
 class _Derived:
@@ -115,6 +120,22 @@ class Locks(FeatureState):
         for fence in kept:
             claims[fence].renewed = index
         return kept
+
+    @command
+    def renew_for(self, fence: int, ttl: float, serial: int) -> bool:
+        """Renew a claim with another ttl. Return whether it still exists, and is not revoked.
+
+        The holder numbers these renewals. One that was delayed or repeated changes nothing, since
+        the holder may rely on the ttl of a later one.
+        """
+        claim = self.claims.get(fence)
+        if claim is None or claim.is_revoked:
+            return False
+        if serial > claim.ttl_serial:
+            claim.renewed = self.entry.index
+            claim.ttl = ttl
+            claim.ttl_serial = serial
+        return True
 
     @command
     def release(self, name: str, request: str) -> None:

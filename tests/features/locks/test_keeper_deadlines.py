@@ -1,0 +1,189 @@
+"""A lock with a deadline, in virtual time: the leader frees it then, whatever its holder does."""
+
+import asyncio
+import math
+import random
+
+import pytest
+
+from harness.server_simulator.runs import simulated
+from rafthttp import Outcome, TimedOutError
+from rafthttp.features.locks.claims import TTL_SECONDS_MIN, Asking, ClaimPosition, read_clock
+from rafthttp.features.locks.hold import LockHold
+from rafthttp.features.locks.keeper import LockKeeper
+from rafthttp.features.locks.leases import LOOK_SECONDS_MAX, Silences
+from rafthttp.features.locks.state import Locks
+from rafthttp.support.supervisor import BackgroundTasks
+
+LATE_SECONDS = TTL_SECONDS_MIN + 2 * LOOK_SECONDS_MAX
+"""The last renewal has the smallest ttl, and the leader needs two looks to see and end it."""
+
+
+class Cluster:
+    """`Claims` for one holder, and a leader that removes abandoned claims."""
+
+    def __init__(self, *, is_new):
+        self.locks = Locks()
+        self.is_new = is_new
+        self.is_cut_off = False
+        self.has_leader = True
+        self.freed_at = None
+        self.is_freed = asyncio.Event()
+        self.tasks = BackgroundTasks("n1")
+        self.keeper = LockKeeper(self, "n1", 10.0)
+        self.keeper.start(self.tasks)
+        self.tasks.keep("removes abandoned claims", self._expire)
+
+    async def _expire(self):
+        silences = Silences(self.locks, read_clock)
+        while True:
+            for claim in silences.find_abandoned(has_leader=self.has_leader, leads=self.has_leader):
+                self.locks.expire(*claim)
+                self.freed_at = read_clock()
+                self.is_freed.set()
+            await asyncio.sleep(silences.pause)
+
+    async def _send(self, seconds, command, *arguments):
+        if self.is_cut_off or not self.has_leader:
+            await asyncio.sleep(min(seconds, 0.1))
+            raise TimedOutError("no answer", outcome=Outcome.UNKNOWN)
+        await asyncio.sleep(0.001)
+        return command(*arguments)
+
+    async def change(self, changes, seconds):
+        ((name, request, ttl),) = changes
+        assert isinstance(changes[0], Asking)
+        fence, is_held = await self._send(seconds, self.locks.acquire, name, "n1", request, ttl)
+        return [ClaimPosition(fence, None if is_held else "n2")]
+
+    async def renew(self, leases, seconds):
+        return await self._send(seconds, self.locks.renew, [one.fence for one in leases])
+
+    async def can_renew_for(self, seconds):
+        return self.is_new
+
+    async def renew_for(self, fence, ttl, serial, seconds):
+        assert self.is_new
+        return await self._send(seconds, self.locks.renew_for, fence, ttl, serial)
+
+    def watch(self, lease, wake):
+        def hand_over():
+            self.locks.release("a", "earlier")
+            lease.is_first = True
+            wake()
+
+        asyncio.get_running_loop().call_later(self.wait_seconds, hand_over)
+
+    def unwatch(self, lease):
+        pass
+
+    async def take(self, timeout, wait_seconds=0):
+        self.wait_seconds = wait_seconds
+        if wait_seconds:
+            self.locks.acquire("a", "n2", "earlier", math.inf)
+        self.hold = LockHold("a", max(timeout, TTL_SECONDS_MIN), None)
+        self.hold.enter()
+        await self.keeper.take(self.hold)
+        await self.keeper.prepare_deadline(self.hold)
+        await self.end_in(timeout)
+
+    async def end_in(self, seconds):
+        self.deadline = read_clock() + seconds
+        await self.keeper.set_deadline(self.hold, self.deadline)
+
+    async def work(self, part):
+        """Hold the lock for a part of the time that is left."""
+        await asyncio.sleep(part * (self.deadline - read_clock()))
+        assert not self.hold.is_lost()
+
+    async def lateness(self):
+        """Return how long after its deadline the lock is free. Its holder must know that before."""
+        await self.is_freed.wait()
+        assert self.hold.lease.valid_until <= self.freed_at
+        return self.freed_at - self.deadline
+
+
+def simulate(scenario, *, is_new=True, seed=0):
+    async def run():
+        cluster = Cluster(is_new=is_new)
+        try:
+            await scenario(cluster)
+        finally:
+            await cluster.tasks.close()
+
+    with simulated(random.Random(seed), f"{scenario.__name__} with the seed {seed}") as loop:
+        loop.run(run())
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize("seed", range(30))
+def test_a_lock_is_held_until_its_deadline_and_ends_then_without_its_holder(seed, is_new):
+    rng = random.Random(seed)
+    timeout = rng.choice([0.1, 0.5, 2, 18, 60])
+
+    async def scenario(cluster):
+        await cluster.take(timeout, wait_seconds=rng.choice([0, 0.3, 25]))
+        for _ in range(rng.randrange(4)):
+            await cluster.work(rng.uniform(0, 0.9))
+            await cluster.end_in(rng.choice([0.2, timeout / 2, timeout, 3 * timeout]))
+        await cluster.work(rng.choice([0, 0.05, 0.4, 0.8, 0.95, 0.999]))
+        cluster.is_cut_off = True
+        lateness = await cluster.lateness()
+        if is_new:
+            assert -0.06 <= lateness <= LATE_SECONDS
+        else:  # the ttl stays, so that is what a renewal just before the deadline can add
+            assert lateness <= timeout + LATE_SECONDS
+
+    simulate(scenario, is_new=is_new, seed=seed)
+
+
+@pytest.mark.parametrize("part", [0, 0.2, 0.5, 0.8, 0.999])
+def test_with_earlier_members_a_lock_outlasts_its_timeout_by_at_most_a_tenth(part):
+    async def scenario(cluster):
+        await cluster.take(100)
+        await cluster.work(part)
+        cluster.is_cut_off = True
+        assert -0.06 <= await cluster.lateness() <= 10 + LATE_SECONDS
+
+    simulate(scenario, is_new=False)
+
+
+@pytest.mark.parametrize(("is_alive", "lateness"), [(True, 0), (False, 5)])
+def test_time_without_a_leader_delays_the_end_only_if_no_renewal_follows(is_alive, lateness):
+    async def scenario(cluster):
+        await cluster.take(60)
+        await asyncio.sleep(18)
+        cluster.is_cut_off = not is_alive
+        cluster.has_leader = False
+        await asyncio.sleep(5)
+        cluster.has_leader = True
+        await cluster.work(0.5)
+        cluster.is_cut_off = True
+        assert await cluster.lateness() == pytest.approx(lateness, abs=LATE_SECONDS)
+
+    simulate(scenario)
+
+
+def test_a_shorter_deadline_reaches_the_cluster_after_an_outage():
+    async def scenario(cluster):
+        await cluster.take(600)
+        cluster.is_cut_off = True
+        await cluster.end_in(30)
+        cluster.is_cut_off = False
+        await cluster.work(0.5)
+        cluster.is_cut_off = True
+        assert 0 <= await cluster.lateness() <= LATE_SECONDS
+
+    simulate(scenario)
+
+
+def test_a_delayed_renewal_does_not_undo_a_later_one():
+    locks = Locks()
+    fence, _ = locks.acquire("a", "n1", "request", 10.0)
+    assert locks.renew_for(fence, 600.0, 2)
+    renewed = locks.claims[fence].renewed
+    assert locks.renew_for(fence, 1.0, 1)
+    assert (locks.claims[fence].ttl, locks.claims[fence].renewed) == (600.0, renewed)
+    assert locks.revoke_claim("a", fence, False)
+    assert not locks.renew_for(fence, 600.0, 3)
+    assert not locks.renew_for(fence + 1, 600.0, 3)

@@ -83,8 +83,7 @@ class Cluster:
             self.locks.acquire("a", "n2", "earlier", math.inf)
         self.hold = LockHold("a", max(timeout, TTL_SECONDS_MIN), None)
         self.hold.enter()
-        await self.keeper.take(self.hold)
-        await self.keeper.prepare_deadline(self.hold)
+        await self.keeper.take_for_deadline(self.hold)
         await self.end_in(timeout)
 
     async def end_in(self, seconds):
@@ -173,6 +172,20 @@ def test_a_shorter_deadline_reaches_the_cluster_after_an_outage():
         await cluster.work(0.5)
         cluster.is_cut_off = True
         assert 0 <= await cluster.lateness() <= LATE_SECONDS
+
+    simulate(scenario)
+
+
+def test_a_waiter_that_is_gone_does_not_keep_its_place_for_its_timeout():
+    async def scenario(cluster):
+        waiter = asyncio.create_task(cluster.take(3600, wait_seconds=1000))
+        await asyncio.sleep(100)
+        cluster.is_cut_off = True
+        gone_at = read_clock()
+        await cluster.is_freed.wait()
+        assert cluster.freed_at - gone_at <= 10 + LATE_SECONDS
+        waiter.cancel()
+        await asyncio.gather(waiter, return_exceptions=True)
 
     simulate(scenario)
 

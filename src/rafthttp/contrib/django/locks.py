@@ -92,10 +92,11 @@ class _Acquisition:
         hold = self.hold
         hold.enter()
         try:
-            await self.keeper.take(hold)
             if timeout:
-                await self.keeper.prepare_deadline(hold)
+                await self.keeper.take_for_deadline(hold)
                 await self._end_at(read_clock() + timeout, waits=True)
+            else:
+                await self.keeper.take(hold)
         except BaseException as error:
             self._end()
             if isinstance(error, TimedOutError) and hold.lease and not hold.lease.is_first:

@@ -39,6 +39,9 @@ _RENEW_SECONDS_MAX: Final = 60.0
 _CONFIRM_SECONDS: Final = 2.0
 """How long a caller waits until the cluster knows a deadline; more than an election takes."""
 
+_WAITER_TTL_SECONDS_MAX: Final = 10.0
+"""For a claim that gets a deadline once it holds its lock."""
+
 _DEADLINE_SLACK_SECONDS: Final = 0.05
 """A claim that expires so near to its new deadline needs no renewal for that."""
 
@@ -127,13 +130,21 @@ class LockKeeper:
             self._leases.drop(lease)
             lease, holder = await self._ask(hold)
 
-    async def prepare_deadline(self, hold: LockHold) -> None:
-        """Find out whether the cluster can change the ttl of a lock that was just taken."""
-        if (lease := hold.lease) is not None:
-            with suppress(RaftError):  # the ttl stays, as with members of an earlier release
-                seconds = min(lease.ttl / 4, self.timeout, _CONFIRM_SECONDS)
-                if await self._claims.can_renew_for(seconds):
-                    lease.changes_ttl = True
+    async def take_for_deadline(self, hold: LockHold) -> None:
+        """Do the same as `take`, for a lock whose ttl is its lifetime. `set_deadline` must follow.
+
+        If the cluster can change a ttl, a waiter has a short one, so a dead one delays others less.
+        """
+        self._check_wanted(hold)
+        try:
+            changes_ttl = await self._claims.can_renew_for(self.timeout)
+        except RaftError as error:
+            raise _not_taken(hold, error) from error
+        if changes_ttl and hold.timeout != 0:
+            hold.ttl = min(hold.ttl, _WAITER_TTL_SECONDS_MAX)
+        await self.take(hold)
+        if hold.lease is not None:
+            hold.lease.changes_ttl = changes_ttl
 
     async def set_deadline(self, hold: LockHold, deadline: float, *, waits: bool = True) -> None:
         """Let the claim of a held lock expire at a time of `read_clock`, and not before.
@@ -149,6 +160,8 @@ class LockKeeper:
         if lease is None or not lease.is_held(now):
             return
         self._leases.set_deadline(lease, deadline, now)
+        if lease.changes_ttl:
+            hold.ttl = max(hold.ttl, _ttl_until(deadline, now))  # so long is a release repeated
         expires = lease.valid_until + (1 - RELIED_ON) * lease.ttl
         is_known = abs(expires - now - _ttl_until(deadline, now)) <= _DEADLINE_SLACK_SECONDS
         if lease.changes_ttl and not is_known:

@@ -3,6 +3,7 @@
 import gc
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from decimal import Decimal
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
@@ -110,3 +111,30 @@ def test_a_lock_that_was_acquired_without_a_block_outlives_its_object(cache):
     assert cache.lock("once").acquire()
     gc.collect()
     assert not cache.lock("once").acquire(blocking_timeout=0.05)
+
+
+def test_a_lock_has_the_arguments_and_attributes_of_django_redis(cache):
+    lock = cache.lock("import", None, Decimal(60), 0.5, False, 2, None, False)
+    assert (lock.sleep, lock.blocking, lock.blocking_timeout) == (0.5, False, 2)
+    assert (lock.thread_local, lock.raise_on_release_error) == (False, True)
+    with lock, pytest.raises(LockError) as caught, cache.lock("import", blocking=False):
+        pass
+    assert caught.value.lock_name == lock.name
+    with pytest.raises(TypeError, match="client"):
+        cache.lock("import", client=object())
+
+
+def test_a_block_may_only_warn_that_its_lock_has_ended(cache, caplog):
+    lock = cache.lock("import", timeout=60)
+    lock.raise_on_release_error = False
+    with lock:
+        lock.extend(0, replace_ttl=True)
+    assert "has reached its timeout" in caplog.text
+
+
+def test_a_timeout_of_0_means_for_ever(cache):
+    with cache.lock("import", timeout=0) as lock:
+        assert lock.reacquire()
+        with pytest.raises(LockNotOwnedError, match="no timeout"):
+            lock.extend(1)
+        assert lock.owned()

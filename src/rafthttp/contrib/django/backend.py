@@ -328,7 +328,7 @@ class Cache(BaseCache):
         sleep: float = 0.1,
         blocking: bool = True,
         blocking_timeout: float | None = None,
-        *,
+        client: None = None,
         thread_local: bool = True,
     ) -> CacheLock:
         """Return a lock for `with`, or for `acquire` and `release`, as django-redis does.
@@ -343,8 +343,11 @@ class Cache(BaseCache):
             sleep: has no effect, because waiters do not poll.
             blocking: whether to wait for it.
             blocking_timeout: for how many seconds.
+            client: must be None, because there is no client of Redis.
             thread_local: whether only the thread that has acquired it may release it.
         """
+        if client is not None:
+            raise TypeError("this cache keeps its locks in the cluster, so leave out `client`")
         place = self._calls.place(key, version)
         return CacheLock(
             self._cluster,

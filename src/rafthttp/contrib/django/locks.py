@@ -88,7 +88,7 @@ class _Acquisition:
     def is_owned(self) -> bool:
         return not self.hold.is_lost() and read_clock() < self.ends
 
-    async def take(self, timeout: float | None) -> bool:
+    async def take(self, timeout: float) -> bool:
         hold = self.hold
         hold.enter()
         try:
@@ -192,13 +192,14 @@ class CacheLock:
         if not (self.blocking if blocking is None else blocking):
             wait = 0
         wait = None if wait is None else max(wait, 0)
-        hold = LockHold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
+        timeout = float(self.timeout or 0)
+        hold = LockHold(self.name, max(timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
         client = self._cluster.client
         hold.client = client
         held = _Acquisition(client.internals.get_background(), hold)
         try:
             with tracing.call_span("lock"):
-                is_taken = self._run(held.background, lambda _: held.take(self.timeout))
+                is_taken = self._run(held.background, lambda _: held.take(timeout))
             if is_taken:
                 self._cluster.outage.has_answered = True
         except BaseException:  # after a signal's exception, it could be renewed for ever
@@ -240,7 +241,7 @@ class CacheLock:
             text = f"the lock {self.name!r} has no timeout that could be extended"
             raise kind(text, lock_name=self.name)
         waits = not self._cluster.outage.is_known
-        extend = partial(held.extend, additional_time, replaces=replace_ttl, waits=waits)
+        extend = partial(held.extend, float(additional_time), replaces=replace_ttl, waits=waits)
         if not held.background.run(lambda _: extend()):
             raise self._not_owned()
         return True

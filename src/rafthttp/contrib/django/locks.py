@@ -108,7 +108,7 @@ class _Acquisition:
         if not self.is_owned:
             return False
         await self._end_at((read_clock() if replaces else self.ends) + seconds, waits=waits)
-        return self.is_owned or read_clock() >= self.ends
+        return not self.hold.is_lost() or read_clock() >= self.ends
 
     async def end(self) -> None:
         """Give the lock back in the background, unless that is done."""

@@ -9,10 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import (
-    _AsyncGeneratorContextManager,
-    _GeneratorContextManager,
-)
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -31,6 +27,7 @@ from uuid import UUID
 
 from rafthttp.client.features import locks, queues
 from rafthttp.client.features.cache import reader_of
+from rafthttp.client.features.lock_blocks import AsyncClientLockBlock, ClientLockBlock
 from rafthttp.client.internals import AsyncClientInternals, BaseInternals, ClientInternals
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
@@ -39,7 +36,6 @@ from rafthttp.features import tracing
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.holders import HolderCall, LockHolder
-from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_cancel_call, build_enqueue_call
 from rafthttp.features.queues.enqueuing import send_task, send_task_on_loop
 from rafthttp.features.queues.signatures import (
@@ -63,6 +59,7 @@ from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
+from rafthttp.support.wrong_with import WrongWith
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -210,7 +207,7 @@ class Client(_BaseClient[ClientInternals]):
 
     def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> _GeneratorContextManager[Lock]:
+    ) -> ClientLockBlock:
         """Run a block of code while no other client or member holds the same lock.
 
             with client.lock("invoice/7") as lock:
@@ -224,7 +221,8 @@ class Client(_BaseClient[ClientInternals]):
             LockLostError: at the end of the block, if the lock was lost while it ran.
             Exception: the other errors of `Node.lock`.
         """
-        return locks.block(self.internals.get_background, self, name, ttl, timeout)
+        get_background = self.internals.get_background
+        return ClientLockBlock(partial(locks.block, get_background, self, name, ttl, timeout))
 
     def lock_holder(self, name: str) -> LockHolder | None:
         """Return who holds a lock and since when, or None; see `Node.lock_holder`."""
@@ -334,6 +332,10 @@ class Client(_BaseClient[ClientInternals]):
         """
         self.internals.close()
 
+    __aenter__ = WrongWith(
+        "a Client blocks. Write `with Client(...)`, or use an AsyncClient in a coroutine"
+    )
+
     def __enter__(self) -> Self:
         return self
 
@@ -388,10 +390,11 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
 
     def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> _AsyncGeneratorContextManager[Lock]:
+    ) -> AsyncClientLockBlock:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
-        return locks.async_block(
-            self.internals.get_background, self, current_task(), name, ttl, timeout
+        get_background = self.internals.get_background
+        return AsyncClientLockBlock(
+            partial(locks.async_block, get_background, self, current_task(), name, ttl, timeout)
         )
 
     async def lock_holder(self, name: str) -> LockHolder | None:
@@ -500,6 +503,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""
         await asyncio.to_thread(self.internals.close)
+
+    __enter__ = WrongWith("write `async with AsyncClient(...)`. Code that blocks needs a Client")
 
     async def __aenter__(self) -> Self:
         return self

@@ -17,6 +17,7 @@ from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.support.waiters import Waiters
+from rafthttp.support.wrong_with import WrongWith
 
 TOPIC_PREFIX: Final = "app/"
 """This prefix keeps the topics of an application apart from the topics of adapters."""
@@ -185,6 +186,10 @@ class _BaseSubscription(Generic[_T]):
 class AsyncSubscription(_BaseSubscription[_T]):
     """The broadcasts of one topic; see `Node.subscribe`."""
 
+    __enter__ = WrongWith(
+        "write `async with` and `async for` for this subscription. That of a Client blocks instead"
+    )
+
     async def __aenter__(self) -> Self:
         try:
             await self._attach_to_loop().run(self._begin_listening)
@@ -212,6 +217,10 @@ class AsyncSubscription(_BaseSubscription[_T]):
 
 class Subscription(_BaseSubscription[_T]):
     """The broadcasts of one topic, for code that blocks; see `Node.subscribe`."""
+
+    __aenter__ = WrongWith(
+        "this subscription blocks. Write `with` and `for`, or use an AsyncClient in a coroutine"
+    )
 
     def __enter__(self) -> Self:
         try:

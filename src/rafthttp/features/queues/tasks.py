@@ -17,6 +17,7 @@ from rafthttp.features.queues.declared_tasks import note_task
 from rafthttp.features.queues.runner import TaskRunner, WorkerWithCopy
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task
+from rafthttp.features.queues.task_function import with_advice
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.builtin_client import ClusterClient
@@ -129,7 +130,7 @@ class TaskRegistry:
             note_task(machine, signature)
             with suppress(AttributeError):  # a bound method is enqueued by its name
                 setattr(function, SIGNATURE_ATTRIBUTE, signature)
-            return function
+            return with_advice(function)
 
         return declare if function is None else declare(function)
 

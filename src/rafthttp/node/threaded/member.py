@@ -24,6 +24,7 @@ from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.support.thread_loop import new_thread_loop
 from rafthttp.support.tracebacks import ShortTraceback
+from rafthttp.support.wrong_with import WrongWith
 from rafthttp.system import HAS_MEMBER_PROCESS
 
 if TYPE_CHECKING:
@@ -46,6 +47,10 @@ class ThreadedMember:
         self._thread = LoopThread(self._open_parts, new_thread_loop)
         self._passed = PassedSockets(node)
         self._shared_port = SharedPort(node.paths, self._take_connection)
+
+    __aenter__ = WrongWith(
+        "write `with node.in_thread():`. In a coroutine, write `async with node:`"
+    )
 
     def __enter__(self) -> Self:
         """Return once the stores and the port are open, without waiting for other members."""

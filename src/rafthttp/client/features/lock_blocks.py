@@ -1,0 +1,81 @@
+"""What `Client.lock` and `AsyncClient.lock` return: a context manager that is also a decorator."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import wraps
+from types import TracebackType
+from typing import Any, TypeVar, cast
+
+from rafthttp.features.locks.lock import Lock
+from rafthttp.support.wrong_with import WrongWith
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+_A = TypeVar("_A", bound=Callable[..., Awaitable[Any]])
+
+
+class ClientLockBlock(AbstractContextManager[Lock]):
+    """One `with client.lock(...)`. As a decorator, it calls `make` for a new block each time."""
+
+    __aenter__ = WrongWith(
+        "a Client blocks. Write `with client.lock(...):`, or use an AsyncClient in a coroutine"
+    )
+
+    def __init__(self, make: Callable[[], AbstractContextManager[Lock]]) -> None:
+        self._make = make
+        self._block = make()
+
+    def __enter__(self) -> Lock:
+        return self._block.__enter__()
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> bool | None:
+        return self._block.__exit__(kind, error, traceback)
+
+    def __call__(self, function: _F) -> _F:
+        """Let each call of a function hold the lock."""
+
+        @wraps(function)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with self._make():
+                return function(*args, **kwargs)
+
+        return cast("_F", call)
+
+
+class AsyncClientLockBlock(AbstractAsyncContextManager[Lock]):
+    """The same as `ClientLockBlock`, for `async with`."""
+
+    __enter__ = WrongWith(
+        "write `async with client.lock(...):` for an AsyncClient. Code that blocks needs a Client"
+    )
+
+    def __init__(self, make: Callable[[], AbstractAsyncContextManager[Lock]]) -> None:
+        self._make = make
+        self._block = make()
+
+    async def __aenter__(self) -> Lock:
+        return await self._block.__aenter__()
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> bool | None:
+        return await self._block.__aexit__(kind, error, traceback)
+
+    def __call__(self, function: _A) -> _A:
+        """Let each call of a coroutine function hold the lock."""
+
+        @wraps(function)
+        async def call(*args: Any, **kwargs: Any) -> Any:
+            async with self._make():
+                return await function(*args, **kwargs)
+
+        return cast("_A", call)

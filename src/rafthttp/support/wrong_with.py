@@ -1,0 +1,23 @@
+"""Say what to write when `with` stands in place of `async with`, or the other way round."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+
+class WrongWithError(TypeError, AttributeError):
+    """Python raises `TypeError` for such a block, and `hasattr` expects `AttributeError`."""
+
+
+class WrongWith:
+    """Stands for the `__enter__` or `__aenter__` that a class lacks, and raises when it is read.
+
+    The class gets no such exit method. So neither `hasattr` nor `isinstance` takes it for the other
+    kind of context manager.
+    """
+
+    def __init__(self, advice: str) -> None:
+        self._advice = advice
+
+    def __get__(self, instance: object, owner: type | None = None) -> NoReturn:
+        raise WrongWithError(self._advice)

@@ -26,6 +26,7 @@ from rafthttp.interpreter.frozen_time import real_class
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.types import Log, LogType
+from rafthttp.state.encoding.added_init import why_no_init
 from rafthttp.state.encoding.caches import (
     Lent,
     Uncached,
@@ -43,7 +44,7 @@ from rafthttp.state.encoding.context import (
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
 from rafthttp.state.encoding.methods import IS_REMOVED, LOG_NAME
 from rafthttp.state.encoding.migrations import MIGRATED, MIGRATION, Migration
-from rafthttp.state.encoding.observation import report
+from rafthttp.state.encoding.observation import report, watchers
 from rafthttp.state.encoding.wrong_calls import NO_SELF, refuse_self
 from rafthttp.state.source.files import keep_sources
 
@@ -280,9 +281,7 @@ class StateMachine:
             setattr(cls, MIGRATED, kwargs.pop("migrated"))
             super().__init_subclass__(**kwargs)
         if "__init__" in vars(cls):
-            raise TypeError(
-                f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
-            )
+            raise TypeError(why_no_init(cls))
         cls._prefix = prefix or cls._prefix
         keep_sources(cls)
         cls._decimals = ProgramDecimals()
@@ -380,6 +379,8 @@ class StateMachine:
             raise RuntimeError("self.enqueue is for commands. Elsewhere, use node.enqueue")
         if self._put is not None:
             return self._put(task, args, kwargs, delay, key, priority, expires)
+        for watcher in watchers:
+            watcher.note_plain_task(self, task)
         self._enqueued.append(copy.deepcopy((task, args, kwargs, delay, key, priority, expires)))
         return len(self._enqueued)
 

@@ -11,6 +11,7 @@ from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.ended_run import keeping_runs
 from rafthttp.node.member_process.in_thread import end_unasked_members
 from rafthttp.testing.determinism.summary import Summary
+from rafthttp.testing.mistakes.summary import MistakeSummary
 
 
 @pytest.fixture
@@ -22,7 +23,8 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
     running is stopped.
 
     pytest's summary names the test's commands that store or return a value from a clock or a random
-    source, as each member would get another one. That fails no test.
+    source, as each member would get another one. It also names a field that is changed outside a
+    command, and an enqueued task that no node declares. That fails no test.
     """
     end_unasked_members()
     for node in all_nodes():
@@ -37,7 +39,12 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
             " and they share one state in memory",
             pytrace=False,
         )
-    with use_role(ProcessRole.TEST), Summary.of(pytestconfig).observing(), keeping_runs():
+    with (
+        use_role(ProcessRole.TEST),
+        Summary.of(pytestconfig).observing(),
+        MistakeSummary.of(pytestconfig).watching(),
+        keeping_runs(),
+    ):
         try:
             yield
         finally:

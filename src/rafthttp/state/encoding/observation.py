@@ -1,4 +1,4 @@
-"""Let a fixture of pytest see which commands its test calls.
+"""Let a fixture of pytest see which commands its test calls, and what happens to the state.
 
 A node looks for observers when it prepares its commands, so its usual path has no check for them.
 """
@@ -6,13 +6,35 @@ A node looks for observers when it prepares its commands, so its usual path has 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
-from typing import Any, Final, TypeAlias
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import Any, Final, Protocol, TypeAlias
 
 Observer: TypeAlias = Callable[[Any, Callable[..., Any], tuple[Any, ...], Mapping[str, Any]], None]
 """Gets the class, the function and the arguments of a command that is about to run."""
 
+
+class Watcher(Protocol):
+    """Is told when a `StateMachine` may change. No method may raise."""
+
+    def around_replacement(self, fsm: Any) -> AbstractContextManager[None]:
+        """Return the block in which a `TypedFSM` restores a snapshot or applies an activation."""
+
+    def before_command(self, machine: Any) -> None:
+        """Note that a node is about to run a command."""
+
+    def after_command(self, machine: Any, name: str) -> None:
+        """Note that the command has returned or raised."""
+
+    def before_read(self, machine: Any) -> None:
+        """Note that a query or the caller of `Node.read` is about to get the state."""
+
+    def note_plain_task(self, machine: Any, task: str) -> None:
+        """Note that a command has enqueued a task without a node, as in a unit test."""
+
+
 _observers: Final[list[Observer]] = []
+watchers: Final[list[Watcher]] = []
+"""It is empty outside tests."""
 
 
 @contextmanager
@@ -33,15 +55,43 @@ def report(
         observer(machine, function, args, kwargs)
 
 
+@contextmanager
+def watched_by(watcher: Watcher) -> Iterator[None]:
+    """Report what happens to the states of the nodes that start in this block."""
+    watchers.append(watcher)
+    try:
+        yield
+    finally:
+        watchers.remove(watcher)
+
+
+@contextmanager
+def replacing_state(fsm: Any) -> Iterator[None]:
+    """Mark a restore or an activation, in which a `TypedFSM` prepares its commands again."""
+    with ExitStack() as stack:
+        for watcher in watchers:
+            stack.enter_context(watcher.around_replacement(fsm))
+        yield
+
+
 def reporting(
-    run: Callable[..., Any], machine: type, function: Callable[..., Any], names: Collection[str]
+    run: Callable[..., Any], machine: Any, function: Callable[..., Any], names: Collection[str]
 ) -> Callable[..., Any]:
-    """Return `run`, which takes a command's arguments by position, with a report if one is due."""
-    if not _observers or str(function.__module__).startswith("rafthttp."):
+    """Return `run`, which takes a command's arguments by position, with reports if they are due."""
+    if not (_observers or watchers):
         return run
+    is_of_library = str(function.__module__).startswith("rafthttp.")
 
     def report_and_run(*values: Any) -> Any:
-        report(machine, function, (), dict(zip(names, values, strict=False)))
-        return run(*values)
+        if not is_of_library:
+            report(type(machine), function, (), dict(zip(names, values, strict=False)))
+        present = tuple(watchers)
+        for watcher in present:
+            watcher.before_command(machine)
+        try:
+            return run(*values)
+        finally:
+            for watcher in present:
+                watcher.after_command(machine, function.__name__)
 
     return report_and_run

@@ -18,7 +18,7 @@ from harness.processes.program import Program
 from harness.waiting import wait_until
 from rafthttp import Client, Node, StateMachine, command, query
 from rafthttp.client.features.queues import ClientConsumer
-from rafthttp.state.expiring import Expiring
+from rafthttp.kv.state import KeyValues
 from rafthttp.testing.fixtures import raft_in_memory
 from rafthttp.testing.mistakes import changes
 
@@ -178,15 +178,13 @@ def test_caches_reads_errors_odd_values_and_restarts_are_no_changes():
 
 
 def test_the_commands_of_the_library_are_no_changes():
-    class Offers(Expiring):
-        names: list[str]
-
     async def use(node):
+        await node.call(KeyValues.put, "tea", b"green")
         await node.cache.set("tea", 1)
         async with node.lock("shop"):
             await node.read()
 
-    assert summary_of(with_node(use, node=Node(Offers))) == []
+    assert summary_of(with_node(use, node=Node(KeyValues))) == []
 
 
 @pytest.mark.slow

@@ -95,9 +95,20 @@ def test_a_read_is_a_miss_and_a_write_is_dropped_only_with_the_option(name, args
 
 
 @pytest.mark.parametrize(
+    ("name", "keywords"), [("set", {"nx": True}), ("incr", {"ignore_key_check": True})]
+)
+def test_a_mutex_or_a_counter_does_not_succeed_without_the_cluster(name, keywords):
+    assert getattr(cache_with(), name)("k", 1, **keywords) is None
+    assert asyncio.run(getattr(cache_with(), f"a{name}")("k", 1, **keywords)) is None
+    with pytest.raises(TimedOutError):
+        getattr(cache_with(IGNORE_EXCEPTIONS=False), name)("k", 1, **keywords)
+
+
+@pytest.mark.parametrize(
     "call",
     [
         lambda cache: cache.get(SESSION)["user"],
+        lambda cache: cache.set(SESSION, {}, nx=True),
         lambda cache: cache.get_many(["k", SESSION]),
         lambda cache: cache.has_key(SESSION),
         lambda cache: cache.set(SESSION, {}),

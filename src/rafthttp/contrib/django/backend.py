@@ -6,7 +6,7 @@ import logging
 import os
 from collections.abc import Iterable, Mapping
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from django.conf import settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 from rafthttp.contrib.clients import AdapterCluster, cluster_for, cluster_in_memory
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import CachePlans
+from rafthttp.contrib.django.extras import NEED_REDIS
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.options import read_settings, warn_of_ignored_options
@@ -115,6 +116,22 @@ class Cache(BaseCache):
             _warn_of_cut_url(location)
         respell_for_sentry(settings, location)
 
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, name: str) -> Any:
+            # A later base class may have the name, or a subclass's property may have failed.
+            look_up = getattr(super(), "__getattr__", self.__getattribute__)
+            try:
+                return look_up(name)
+            except AttributeError:
+                if name not in NEED_REDIS or hasattr(type(self), name):
+                    raise
+            raise AttributeError(
+                f"{type(self).__name__!r} object has no attribute {name!r}: this part of"
+                " django-redis needs Redis. Keep a cache with Redis for the code that uses it, or"
+                " rewrite that code; see docs/how-to/building/coming-from-redis.md"
+            )
+
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
         return cluster_for(location, **options)
 
@@ -147,16 +164,30 @@ class Cache(BaseCache):
         return await self._run_on_loop(self._calls.get(self._calls.place(key, version), default))
 
     def set(
-        self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
-    ) -> None:
-        """Store a value."""
-        self._run(self._calls.set(key, value, timeout, version))
+        self,
+        key: Any,
+        value: Any,
+        timeout: Any = DEFAULT_TIMEOUT,
+        version: int | None = None,
+        *,
+        nx: bool = False,
+    ) -> Any:
+        """Store a value, and return None. With `nx`, do and return the same as `add`."""
+        plan_for = self._calls.add if nx else self._calls.set
+        return self._run(plan_for(key, value, timeout, version))
 
     async def aset(
-        self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
-    ) -> None:
+        self,
+        key: Any,
+        value: Any,
+        timeout: Any = DEFAULT_TIMEOUT,
+        version: int | None = None,
+        *,
+        nx: bool = False,
+    ) -> Any:
         """Do the same as `set`."""
-        await self._run_on_loop(self._calls.set(key, value, timeout, version))
+        plan_for = self._calls.add if nx else self._calls.set
+        return await self._run_on_loop(plan_for(key, value, timeout, version))
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -200,24 +231,48 @@ class Cache(BaseCache):
         """Do the same as `touch`."""
         return await self._run_on_loop(self._calls.touch(key, timeout, version))
 
-    def delete(self, key: Any, version: int | None = None) -> Any:
-        """Remove a key, and return whether it existed."""
-        return self._run(self._calls.delete(key, version))
+    def delete(self, key: Any, version: int | None = None, prefix: str | None = None) -> Any:
+        """Remove a key, and return whether it existed. `prefix` replaces `KEY_PREFIX`."""
+        return self._run(self._calls.delete(key, version, prefix))
 
-    async def adelete(self, key: Any, version: int | None = None) -> bool:
+    async def adelete(
+        self, key: Any, version: int | None = None, prefix: str | None = None
+    ) -> bool:
         """Do the same as `delete`."""
-        return await self._run_on_loop(self._calls.delete(key, version))
+        return await self._run_on_loop(self._calls.delete(key, version, prefix))
 
-    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
-        """Add to an integer atomically, and return the sum. A missing key raises `ValueError`."""
-        return self._run(self._calls.incr(key, delta, version))
+    def incr(
+        self,
+        key: Any,
+        delta: int = 1,
+        version: int | None = None,
+        *,
+        ignore_key_check: bool = False,
+    ) -> int:
+        """Add to an integer atomically, and return the sum.
 
-    async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        A missing key raises `ValueError`. With `ignore_key_check`, it counts as 0 instead, and the
+        new key has no timeout, as in django-redis.
+        """
+        return self._run(self._calls.incr(key, delta, version, creates=ignore_key_check))
+
+    async def aincr(
+        self,
+        key: Any,
+        delta: int = 1,
+        version: int | None = None,
+        *,
+        ignore_key_check: bool = False,
+    ) -> int:
         """Do the same as `incr`."""
-        return await self._run_on_loop(self._calls.incr(key, delta, version))
+        plan = self._calls.incr(key, delta, version, creates=ignore_key_check)
+        return await self._run_on_loop(plan)
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
-        """Move a value to another version, with the default timeout, and return that version."""
+        """Move a value to another version, and return that version.
+
+        The value keeps the time that it has left, or gets the default timeout if that is longer.
+        """
         return self._run(self._calls.incr_version(key, delta, version))
 
     async def aincr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:

@@ -145,15 +145,21 @@ class CachePlans:
         place = self.place(key, version)
         return self._add_fallback(False, plans.touch(place, self.choose_ttl(timeout)), place)
 
-    def delete(self, key: Any, version: int | None) -> Plan[bool]:
+    def delete(self, key: Any, version: int | None, prefix: str | None) -> Plan[bool]:
         """Remove a key."""
-        place = self.place(key, version)
+        if prefix is None:
+            place = self.place(key, version)
+        else:
+            backend = self._backend
+            made = backend.key_func(key, prefix, backend.version if version is None else version)
+            place = self._layout.of_prefix(prefix).place(str(key), str(made))
         return self._add_fallback(False, plans.delete(place), place)
 
-    def incr(self, key: Any, delta: int, version: int | None) -> Plan[int]:
+    def incr(self, key: Any, delta: int, version: int | None, *, creates: bool) -> Plan[int]:
         """Add to an integer."""
         place = self.place(key, version)
-        return self._add_fallback(None, plans.incr(place, delta), place)
+        plan = extras.incr_from_zero(place, delta) if creates else plans.incr(place, delta)
+        return self._add_fallback(None, plan, place)
 
     def incr_version(self, key: Any, delta: int, version: int | None) -> Plan[int]:
         """Move a value to another version."""

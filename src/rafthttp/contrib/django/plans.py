@@ -21,12 +21,12 @@ from rafthttp.contrib.plans import (
     store_keys,
 )
 from rafthttp.contrib.signing import Signer, UntrustedValueError, decode
-from rafthttp.features.cache.arguments import Value, checked_integer
+from rafthttp.features.cache.arguments import Value, checked_integer, decode_value
 from rafthttp.features.cache.internals import AsyncCacheInternals
 from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.interpreter.secrecy import SecretBytes
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
-from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.support.effects import note_effect
 
@@ -140,19 +140,23 @@ def incr(place: KeyPlace, delta: int) -> Plan[int]:
         pass
     except TypeError:
         if (yield from has_key(_forbid_stale(place))):
-            raise TypeError(
-                f"the value of {place} is no int of 64 bits, so the cluster cannot add to it;"
-                " nothing was changed"
-            ) from None
+            raise no_integer(place) from None
     raise _not_found(place)
 
 
-def move(old: KeyPlace, new: KeyPlace, ttl: _Ttl) -> Plan[None]:
-    """Give a value another key. The signature covers the key, so the value is signed again."""
-    value = yield from get(_forbid_stale(old), _MISSING)
-    if value is _MISSING:
+def move(old: KeyPlace, new: KeyPlace, ttl_min: _Ttl) -> Plan[None]:
+    """Give a value another key. The signature covers the key, so the value is signed again.
+
+    django-redis keeps the ttl, and Django's own back ends set the default. With the longer of the
+    two, the key is there whenever a program that was written for either expects it.
+    """
+    record, seconds_left = yield old.space.peek(old.key, is_counted=True)
+    verified = trusted(old, None if record is None else decode_value(record))
+    if verified is None:
         raise _not_found(old)
     if new != old:
+        value = yield from _convert_value(decode, verified)
+        ttl = None if ttl_min is None else max(seconds_left, seconds_of(ttl_min, "TIMEOUT"))
         yield from store(new, value, ttl)
         yield from delete(old)
 
@@ -242,6 +246,14 @@ def _report_too_large(place: KeyPlace, error: EntryTooLargeError, *, deletes_key
         raise error
     cause = f"{error}. The key is deleted next, as it is outdated" if deletes_key else str(error)
     _log_limit.warn(_log, "The value of %s is too large, and is not cached: %s.", str(place), cause)
+
+
+def no_integer(place: KeyPlace) -> TypeError:
+    """Return the error for a value that `incr` cannot add to."""
+    return TypeError(
+        f"the value of {place} is no int of 64 bits, so the cluster cannot add to it;"
+        " nothing was changed"
+    )
 
 
 def _not_found(place: KeyPlace) -> ValueError:

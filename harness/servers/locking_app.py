@@ -20,8 +20,9 @@ from fastapi import FastAPI
 ERROR_SECONDS: Final = int(os.environ.get("CLOCK_ERROR", "0"))
 right_time, right_time_ns = time.time, time.time_ns
 # Before the first import of `rafthttp`, which keeps these functions.
-time.time = lambda: right_time() + ERROR_SECONDS
-time.time_ns = lambda: right_time_ns() + ERROR_SECONDS * 1_000_000_000
+if ERROR_SECONDS:  # pytest may import this module, and time-machine crashes on a replaced function
+    time.time = lambda: right_time() + ERROR_SECONDS
+    time.time_ns = lambda: right_time_ns() + ERROR_SECONDS * 1_000_000_000
 
 from rafthttp import Config, Lock, Node, RaftError, StateMachine, command  # noqa: E402
 

@@ -15,8 +15,9 @@ from pathlib import Path
 
 ERROR_SECONDS = int(os.environ.get("CLOCK_ERROR", "0"))
 right_time, right_time_ns = time.time, time.time_ns
-time.time = lambda: right_time() + ERROR_SECONDS
-time.time_ns = lambda: right_time_ns() + ERROR_SECONDS * 10**9
+if ERROR_SECONDS:  # pytest may import this module, and time-machine crashes on a replaced function
+    time.time = lambda: right_time() + ERROR_SECONDS
+    time.time_ns = lambda: right_time_ns() + ERROR_SECONDS * 10**9
 
 from rafthttp import Node, StateMachine, command, query  # noqa: E402
 from rafthttp.features.queues import consumer, runner  # noqa: E402

@@ -45,3 +45,15 @@ def test_a_program_without_redis_py_never_loads_it():
         "assert type(pickle.loads(pickled)) is LockNotOwnedError",
         "assert 'redis' not in sys.modules",
     )
+
+
+def test_a_subclass_keeps_its_own_attributes():
+    class BusyError(LockError):
+        message = "try later"
+
+        def __init__(self, name):
+            self.lock_name = name
+            super().__init__("busy")
+
+    error = BusyError("import")
+    assert (error.lock_name, error.message, str(error)) == ("import", "try later", "busy")

@@ -33,3 +33,18 @@ async def test_async_with_in_place_of_with_says_what_to_write(make):
             pass
     assert not hasattr(block, "__aenter__")
     assert not isinstance(block, AbstractAsyncContextManager)
+
+
+async def test_a_mixin_may_add_the_other_kind_of_with():
+    class Mixin:
+        async def __aenter__(self):
+            return "entered"
+
+        async def __aexit__(self, *_):
+            self.close()
+
+    class Both(Client, Mixin):
+        pass
+
+    async with Both(["127.0.0.1:1"]) as result:
+        assert result == "entered"

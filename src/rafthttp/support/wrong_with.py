@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import Any
 
 
 class WrongWithError(TypeError, AttributeError):
@@ -19,5 +19,12 @@ class WrongWith:
     def __init__(self, advice: str) -> None:
         self._advice = advice
 
-    def __get__(self, instance: object, owner: type | None = None) -> NoReturn:
+    def __set_name__(self, owner: type[Any], name: str) -> None:
+        self._owner = owner
+        self._name = name
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        later_bases = super(self._owner, owner if instance is None else instance)
+        if hasattr(later_bases, self._name):  # a subclass has a mixin with the method
+            return getattr(later_bases, self._name)
         raise WrongWithError(self._advice)

@@ -26,6 +26,7 @@ class Cluster:
         self.locks = Locks()
         self.is_new = is_new
         self.is_cut_off = False
+        self.cuts_off_when_taken = False
         self.has_leader = True
         self.freed_at = None
         self.is_freed = asyncio.Event()
@@ -84,7 +85,9 @@ class Cluster:
         self.hold = LockHold("a", max(timeout, TTL_SECONDS_MIN), None)
         self.hold.enter()
         await self.keeper.take_for_deadline(self.hold)
+        self.is_cut_off = self.cuts_off_when_taken
         await self.end_in(timeout)
+        await self.keeper.wait_for_long_ttl(self.hold)
 
     async def end_in(self, seconds):
         self.deadline = read_clock() + seconds
@@ -186,6 +189,15 @@ def test_a_waiter_that_is_gone_does_not_keep_its_place_for_its_timeout():
         assert cluster.freed_at - gone_at <= 10 + LATE_SECONDS
         waiter.cancel()
         await asyncio.gather(waiter, return_exceptions=True)
+
+    simulate(scenario)
+
+
+def test_a_lock_counts_as_taken_only_once_it_can_outlast_an_outage():
+    async def scenario(cluster):
+        cluster.cuts_off_when_taken = True
+        with pytest.raises(TimedOutError, match="has not confirmed its timeout"):
+            await cluster.take(600)
 
     simulate(scenario)
 

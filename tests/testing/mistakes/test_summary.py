@@ -1,9 +1,11 @@
 """pytest's summary names changes outside commands and undeclared tasks, and nothing else."""
 
 import asyncio
+import gc
 import os
 import sys
 import threading
+import weakref
 from collections import defaultdict
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -19,8 +21,10 @@ from harness.waiting import wait_until
 from rafthttp import Client, Node, StateMachine, command, query
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.kv.state import KeyValues
+from rafthttp.state.encoding.observation import watched_by
 from rafthttp.testing.fixtures import raft_in_memory
 from rafthttp.testing.mistakes import changes
+from rafthttp.testing.mistakes.watch import NodeWatch
 
 
 class Order(BaseModel):
@@ -273,3 +277,17 @@ def test_the_lines_fail_no_run(tmp_path, options):
     assert done.returncode == 0
     assert "test_shop.py::test_it: Shop.stock was changed outside a command" in done.stdout
     assert "test_shop.py::test_it: the task 'receipt' was enqueued" in done.stdout
+
+
+def test_a_watched_node_is_freed_with_its_last_reference():
+    async def fill(node):
+        async with node:
+            await node.call(Shop.fill)
+
+    with watched_by(NodeWatch()):
+        node = Node(Shop)
+        asyncio.run(fill(node))
+        reference = weakref.ref(node)
+        del node
+        gc.collect()
+        assert reference() is None

@@ -51,11 +51,17 @@ class LockError(RaftHttpError, ValueError):
         lock_name: the `name` of the lock.
     """
 
+    lock_name: str | None = None
+    status_code = None  # every error of redis-py has it
+
     def __init__(self, *args: object, lock_name: str | None = None) -> None:
         derive_from_redis(LockError, LockNotOwnedError)
         self.args = args
-        self.message = args[0] if args else None
-        self.lock_name = lock_name
+        # A subclass may have attributes of its own with these names.
+        if not (hasattr(type(self), "message") or "message" in vars(self)):
+            self.message = args[0] if args else None
+        if lock_name is not None:
+            self.lock_name = lock_name
 
     def __repr__(self) -> str:
         return Exception.__repr__(self)  # that of redis-py needs attributes of its own
@@ -92,9 +98,10 @@ class _Acquisition:
         hold = self.hold
         hold.enter()
         try:
-            if timeout:
+            if timeout and timeout != math.inf:
                 await self.keeper.take_for_deadline(hold)
                 await self._end_at(read_clock() + timeout, waits=True)
+                await self.keeper.wait_for_long_ttl(hold)
             else:
                 await self.keeper.take(hold)
         except BaseException as error:

@@ -170,6 +170,22 @@ class LockKeeper:
                 await asyncio.wait({renewal}, timeout=min(self.timeout, _CONFIRM_SECONDS))
         self._look_soon()
 
+    async def wait_for_long_ttl(self, hold: LockHold) -> None:
+        """Wait until a lock no longer has a waiter's ttl, with which a short outage would end it.
+
+        Raises:
+            TimedOutError: definite; the cluster has not answered within that ttl.
+        """
+        lease = hold.lease
+        while lease is not None and lease.changes_ttl and lease.ttl <= _WAITER_TTL_SECONDS_MAX:
+            now = read_clock()
+            if lease.deadline - now <= _WAITER_TTL_SECONDS_MAX:
+                return
+            if not lease.is_held(now):
+                text = f"{hold.label} was not taken: the cluster has not confirmed its timeout"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE)
+            await asyncio.sleep(_DEADLINE_SLACK_SECONDS)
+
     def give_back(self, hold: LockHold) -> asyncio.Future[None] | None:
         """Begin to release a lock, or the place in its queue. Return the end of that, if any."""
         hold.is_given_back = True

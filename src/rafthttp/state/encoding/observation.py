@@ -28,6 +28,9 @@ class Watcher(Protocol):
     def before_read(self, machine: Any) -> None:
         """Note that a query or the caller of `Node.read` is about to get the state."""
 
+    def after_stop(self, machine: Any) -> None:
+        """Note that the node of this state has stopped."""
+
     def note_plain_task(self, machine: Any, task: str) -> None:
         """Note that a command has enqueued a task without a node, as in a unit test."""
 
@@ -72,6 +75,12 @@ def replacing_state(fsm: Any) -> Iterator[None]:
         for watcher in watchers:
             stack.enter_context(watcher.around_replacement(fsm))
         yield
+
+
+def report_stop(machine: Any) -> None:
+    """Tell the watchers that the node of this state has stopped."""
+    for watcher in watchers:
+        watcher.after_stop(machine)
 
 
 def reporting(

@@ -23,7 +23,7 @@ class ChangedField(NamedTuple):
 
 class _Copy(NamedTuple):
     node: Any
-    """Keeps the node's tasks alive until the test ends."""
+    """Keeps the node's tasks alive until it stops."""
     changes: OutsideChanges
     tasks: SeenTasks
 
@@ -99,22 +99,31 @@ class NodeWatch:
         if copy := self._copies.get(id(machine)):
             copy.changes.before_read()
 
+    def after_stop(self, machine: StateMachine) -> None:
+        """Take the last look, and let go of the node: a test may expect it to be freed."""
+        if copy := self._copies.pop(id(machine), None):
+            self._tasks = {key: seen for key, seen in self._tasks.items() if seen is not copy.tasks}
+            self._collect(copy)
+
     def note_plain_task(self, machine: StateMachine, task: str) -> None:
         """Note a task of a state machine without a node (`Watcher.note_plain_task`)."""
         if type(task) is str:
             self._plain_tasks.add((type(machine), task))
 
     def finish(self) -> None:
-        """Take the last look, once the nodes have stopped."""
+        """Take the last look at the nodes that still run."""
         self.served_tasks |= list_declared_tasks()
-        for node, changes, tasks in list(self._copies.values()):
-            changes.compare()
-            tasks.look()
-            owner = type(node.process.given.state).__name__
-            for name, last_command in list(changes.found.items()):
-                self.changed_fields.append(ChangedField(f"{owner}.{name}", last_command))
-            self.enqueued_tasks |= tasks.enqueued
-            self.served_tasks |= tasks.served
+        for copy in list(self._copies.values()):
+            self._collect(copy)
         for machine, task in list(self._plain_tasks):
             if list_tasks(machine):  # otherwise the test may not have imported the node's module
                 self.enqueued_tasks.add(task)
+
+    def _collect(self, copy: _Copy) -> None:
+        copy.changes.compare()
+        copy.tasks.look()
+        machine = type(copy.node.process.given.state)
+        for name, last_command in list(copy.changes.found.items()):
+            self.changed_fields.append(ChangedField(f"{machine.__name__}.{name}", last_command))
+        self.enqueued_tasks |= copy.tasks.enqueued
+        self.served_tasks |= copy.tasks.served | {task.name for task in list_tasks(machine)}

@@ -19,6 +19,7 @@ from rafthttp.contrib.django.calls import CachePlans
 from rafthttp.contrib.django.extras import NEED_REDIS
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
+from rafthttp.contrib.django.overrides import follow_overrides
 from rafthttp.contrib.options import read_settings, warn_of_ignored_options
 from rafthttp.contrib.plans import (
     Plan,
@@ -85,6 +86,10 @@ class Cache(BaseCache):
     """
 
     @hides_variables
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        follow_overrides(cls, Cache)
+
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
         try:
@@ -465,5 +470,8 @@ def _warn_of_cut_url(location: str) -> None:
 @cache
 def _warn_of_django_redis_settings() -> None:
     """Name the settings that django-redis reads outside `CACHES`, which have no effect here."""
-    names = [name for name in dir(settings) if name.startswith("DJANGO_REDIS_")]
-    warn_of_ignored_options("CACHES", names)
+    for name in dir(settings):
+        if name == "DJANGO_REDIS_IGNORE_EXCEPTIONS":
+            warn_of_ignored_options("CACHES", [name], "Put IGNORE_EXCEPTIONS into OPTIONS instead")
+        elif name.startswith("DJANGO_REDIS_"):
+            warn_of_ignored_options("CACHES", [name])

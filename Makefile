@@ -164,7 +164,7 @@ test-all: $(STAMP)  ## run all slow tests: those of the gate, the journeys and t
 	$(BIN)/python -m pytest -m 'slow and not soak' $(RUN_OPTIONS) $(TESTS)
 
 test-part: $(STAMP)  ## run the quick and the slow tests of some files or folders (TESTS="tests/kv tests/process/kv")
-	$(if $(TESTS),,$(error Name the tests in TESTS. CONTRIBUTING.md lists those of each subject))
+	$(if $(TESTS),,$(error Name the tests in TESTS. docs/internals/checks.md lists those of each subject))
 	@$(TRY_INTEROP)
 	$(BIN)/python -m pytest -m 'not soak' $(RUN_OPTIONS) $(TESTS)
 

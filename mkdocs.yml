@@ -182,8 +182,12 @@ nav:
   - Contribute:
       - repository/CONTRIBUTING.md
       - design.md
+      - internals/flows.md
       - internals/glossary.md
       - internals/recipes.md
+      - internals/checks.md
+      - internals/writing-tests.md
+      - internals/releasing.md
       - internals/formats.md
       - Sessions of commands: internals/sessions.md
       - internals/cache.md

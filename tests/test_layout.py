@@ -69,7 +69,7 @@ def paths_in_commands(text):
 
 
 def test_each_test_with_processes_belongs_to_a_subject_that_contributors_can_look_up():
-    listed = paths_in_commands((ROOT / "CONTRIBUTING.md").read_text("utf-8"))
+    listed = paths_in_commands((ROOT / "docs/internals/checks.md").read_text("utf-8"))
     assert {path.parent for path in (TESTS / "process").rglob("test_*.py")} <= listed
 
 

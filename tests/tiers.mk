@@ -1,5 +1,6 @@
 # Which tests each tier and each part runs, as arguments of pytest. The Makefile includes this file.
-# CONTRIBUTING.md explains the markers, and tests/test_tiers.py fails if a test is in no tier.
+# CONTRIBUTING.md and docs/internals/writing-tests.md explain the markers.
+# tests/test_tiers.py fails if a test is in no tier.
 
 # `make test`. `ALSO=varying` adds the slow tests with this marker.
 QUICK_MARKS = (not slow$(if $(ALSO), or $(ALSO))) and not soak

@@ -1,18 +1,16 @@
-"""The files that raft-http itself keeps in a data directory, beside snapshots and backups."""
+"""The files that raft-http itself keeps in a data directory, beside its stores and backups.
+
+Clients import this module, so it must load no store.
+"""
 
 from __future__ import annotations
 
 from typing import Final
-
-from rafthttp.raft.storage.reserve import PROBE_FILE
-from rafthttp.raft.storage.sqlite import STORE_FILES
 
 HOLD_FILE: Final = "release.hold"
 SOCKET_FILE: Final = "member.sock"
 STARTING_FILE: Final = "starting"
 RESERVATION_FILE: Final = "member-command"
 
-OWN_FILES: Final = frozenset(
-    {*STORE_FILES, PROBE_FILE, HOLD_FILE, SOCKET_FILE, STARTING_FILE, RESERVATION_FILE}
-)
-"""Only the log store among these has the application's data, so an erasure names none of them."""
+OWN_FILES: Final = frozenset({HOLD_FILE, SOCKET_FILE, STARTING_FILE, RESERVATION_FILE})
+"""None of these has the application's data."""

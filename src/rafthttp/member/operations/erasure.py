@@ -28,7 +28,8 @@ from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import RaftError, RaftHttpError, ShutdownError, SnapshotError
 from rafthttp.raft.raft import state_owner
 from rafthttp.raft.runtime.erase import Erased, IncompleteErasureError, erase
-from rafthttp.raft.storage.sqlite import DATABASE_FILE
+from rafthttp.raft.storage.reserve import PROBE_FILE
+from rafthttp.raft.storage.sqlite import DATABASE_FILE, STORE_FILES
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -36,6 +37,8 @@ _POLL_SECONDS: Final = 0.1
 """An erasure looks this often whether a replay is confirmed, because a verdict wakes no task."""
 _NAMED_FILES_MAX: Final = 50
 """The answer must fit into `PIECE_BYTES`, even with the longest paths."""
+_KNOWN_FILES: Final = frozenset({*STORE_FILES, PROBE_FILE, *OWN_FILES})
+"""Only the log store among these has the application's data, so an erasure names none of them."""
 _LEADER_IN_GO: Final = (
     "its leader {leader} is a member in Go. A member in Python must lead first: let the program of"
     " {leader} transfer the leadership to one (LeadershipTransferToServer), or restart each leader"
@@ -193,7 +196,7 @@ def _walk(data_dir: Path, snapshot_dir: Path | None) -> Iterator[Path]:
             name for name in directories if Path(directory, name).resolve() != snapshot_dir
         ]
         if Path(directory) == data_dir:
-            files[:] = [name for name in files if name not in OWN_FILES]
+            files[:] = [name for name in files if name not in _KNOWN_FILES]
         yield from filter(Path.is_symlink, (Path(directory, name) for name in directories))
         yield from filter(_may_have_content, (Path(directory, name) for name in files))
     yield from (Path(error.filename) for error in unreadable)

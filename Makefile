@@ -225,13 +225,14 @@ test-kubernetes: $(STAMP)  ## follow the guides for Kubernetes under a load, wit
 test-kubelet: $(QUICK_TOOLS)  ## run the chart and gunicorn's manifest under a real kubelet, in an emulated machine (needs what test-deploy does, and micromamba)
 	$(BIN)/python -m pytest -v --timeout 7200 tests/deploy/check_kubelet.py $(if $(ONLY),-k '$(ONLY)')
 
-site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
+site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning or a missing diagram is an error
 	$(BIN)/python -m tools.docs
 
 test-site: site $(CHECKERS)  ## check the built documentation in Chromium
 	$(BIN)/python -m pytest tests/docs/check_site.py
 
-docs: site  ## build the documentation, and serve it on this machine (DOCS_PORT=8080)
+docs: $(SITE_TOOLS)  ## build the documentation, and serve it on this machine (DOCS_PORT=8080)
+	$(BIN)/python -m tools.docs --optional-diagrams
 	@$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site $(or $(DOCS_PORT),8080)
 
 pictures: $(STAMP)  ## take the pictures of the dashboard in docs/images again (needs chromium)

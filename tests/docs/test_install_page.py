@@ -1,6 +1,8 @@
 """The page on installing: its extras, and its commands in a new environment."""
 
+import os
 import re
+import sys
 import tomllib
 
 import pytest
@@ -53,6 +55,8 @@ def test_the_readme_installs_all_that_its_example_imports(tmp_path):
     (tmp_path / "seats.py").write_text(block("README.md", "class Seats"))
     with Terminal(tmp_path) as terminal:
         terminal.clone(".")
-        terminal.run("$ python3 -m venv .venv\n$ source .venv/bin/activate")
-        terminal.run(block("README.md", "$ pip install").splitlines()[0])
+        # As Debian's pip does, refuse to install outside a virtual environment.
+        terminal.environment.update(PATH=os.defpath, PIP_REQUIRE_VIRTUALENV="1")
+        terminal.replace["$ python3 "] = f"$ {sys.executable} "
+        terminal.run(block("README.md", "$ pip install"))
         assert "/seats" in terminal.run("$ python -c 'import seats; print(seats.app.routes)'")

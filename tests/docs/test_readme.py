@@ -1,16 +1,22 @@
 """The README, followed as it is printed."""
 
 import re
+from itertools import permutations
 
 import pytest
 
 from harness.pages import ROOT, block, follow, inline
+from harness.pages.markdown import assert_shows
 from harness.pages.steps import make_run
+from harness.pages.terminal import Terminal
 
 README = "README.md"
+PERFORMANCE = "docs/performance.md"
 RESULTS = "bench/results.md"
 CELERY = "docs/how-to/building/use-celery.md"
 NOT_RUN = {
+    "python3 -m venv .venv-demo": "test_install_page.py types it, with the real pip",
+    "source .venv-demo/bin/activate": "the same",
     "make test": "the suite cannot run itself",
     "make docs": "it downloads the site's tools, as `make wide PART=site` does",
 }
@@ -43,12 +49,34 @@ def test_the_application_is_that_of_the_example():
     assert (ROOT / "examples/seats.py").read_text("utf-8").endswith(block(README, "class Seats"))
 
 
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_member_joins_gets_a_command_and_leaves_with_raft_by_itself(tmp_path):
+    print_voters = "print([voter.id for voter in raft.get_configuration().configuration.voters])"
+    program = re.sub(
+        r"(?m)^( +)await second\.(join|leave)\(.*\n",
+        rf"\g<0>\1{print_voters}\n",
+        block(README, "class Inbox"),
+    )
+    (tmp_path / "program.py").write_text(program)
+    with Terminal(tmp_path) as terminal:
+        output = terminal.run("$ python program.py")
+    assert_shows("['n1', 'n2']\nn2 got b'hello'\n['n1']", output, numbers_vary=False)
+    assert "Traceback" not in output
+
+
 def survive_the_leader(reader):
     run, _ = block(README, "make run").splitlines(keepends=True)
-    reader.run(block(README, "$ pip install"))  # test_install_page.py gives it to the real pip
+    reader.run(block(README, "$ pip install").splitlines()[-1])
     make_run(reader, run)
     assert "<html" in reader.enter("curl --fail http://127.0.0.1:8101")
-    reader.run(block(README, "kill -9"))
+    failover = block(README, "kill -9")
+    reader.run(failover)
+    read = failover.partition("LEADER_PID\n")[2]
+    urls = [f"http://127.0.0.1:{port}" for port in (8101, 8102, 8103)]
+    for members in permutations([reader.replace[url] for url in urls]):  # any may have led
+        reader.replace.update(zip(urls, members, strict=True))
+        reader.run(read)
     reader.interrupt(reader.servers[-1])
 
 
@@ -89,21 +117,30 @@ def cells_after(page, first_cell):
 
 
 @pytest.mark.parametrize(
-    ("headline", "load"),
+    ("page", "headline", "load"),
     [
-        ("a read among 50,000 sessions on a busy host", "50,000 sessions, the next 15,000 reads"),
-        ("a Django request that reads its session", "a Django request with a session"),
         (
+            README,
+            "a read among 50,000 sessions on a busy host",
+            "50,000 sessions, the next 15,000 reads",
+        ),
+        (README, "a read on a quiet host, every 2 to 8 s", "a quiet host, one read every 2 to 8 s"),
+        (PERFORMANCE, "a Django request that reads its session", "a Django request with a session"),
+        (
+            PERFORMANCE,
             "a login and then ten reads, on average per call",
             "visits: a login, then 10 reads across the hosts",
         ),
-        ("a request with Flask-Session's defaults", "a request with Flask-Session's defaults"),
-        ("a read on a quiet host, every 2 to 8 s", "a quiet host, one read every 2 to 8 s"),
-        ("REST framework's throttle", "REST framework's `UserRateThrottle`"),
+        (
+            PERFORMANCE,
+            "a request with Flask-Session's defaults",
+            "a request with Flask-Session's defaults",
+        ),
+        (PERFORMANCE, "REST framework's throttle", "REST framework's `UserRateThrottle`"),
     ],
 )
-def test_the_speed_of_reads_is_that_of_the_results_to_two_digits(headline, load):
-    _, *shown = cells_after(README, headline)
+def test_the_speed_of_reads_is_that_of_the_results_to_two_digits(page, headline, load):
+    _, *shown = cells_after(page, headline)
     _, ours_us, redis_us, ratio = (cell.replace(",", "") for cell in cells_after(RESULTS, load))
     measured = [float(ours_us) / 1000, float(redis_us) / 1000, float(ratio)]
     assert [float(cell.removesuffix(" ms")) for cell in shown] == [

@@ -12,6 +12,7 @@ from operator import neg
 from typing import Any, Final, TypeAlias
 
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.since import since
 
 SLOT_NS: Final = 500_000_000
 """Keys whose deadlines are in the same interval of this length are removed together."""
@@ -32,6 +33,7 @@ Removal: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...]]
 """A command and its arguments."""
 
 
+@since(5)  # the version of `ClusterState` that has the cache
 @dataclass
 class Deadlines:
     """Finds the keys that have expired. Its owner keeps the exact deadline of each key.

@@ -13,7 +13,8 @@ from harness.queues import celery_results
 from harness.queues.celery_results import app_with
 from rafthttp.contrib.celery.any_release import ask_any_release
 from rafthttp.contrib.celery.request import RequestMixin
-from rafthttp.features.queues import calls, records
+from rafthttp.features.queues import calls, operations, records
+from rafthttp.state.since import SINCE, Since
 
 ID = str(UUID(int=1))
 MONTH = 30 * 86400
@@ -139,7 +140,9 @@ def test_other_commands_and_applications_mark_nothing(app):
 def test_until_all_members_know_ids_tasks_are_sent_without_them(app, monkeypatch):
     with monkeypatch.context() as patch, app.connection_for_write() as connection:
         patch.setattr(records, "FULL_QUEUES_SINCE", 10**6)
-        patch.setattr(records, "ALL_SINCE", 10**6)
+        for kind in (operations.PutRevocable, operations.Revoke):
+            patch.setattr(kind, SINCE, Since(10**6, {}))
+        patch.setattr(operations, "ALL_SINCE", 10**6)
         app.send_task("work", task_id=ID, countdown=MONTH)
         app.control.revoke(ID)
         cluster = connection.transport.cluster

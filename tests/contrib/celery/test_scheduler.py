@@ -17,7 +17,8 @@ from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import ConfigError, Outcome, TimedOutError
 from rafthttp.contrib.celery import Scheduler, SchedulerMixin, beat_lock, scheduler
 from rafthttp.contrib.clients import AdapterCluster
-from rafthttp.features.queues import calls, operations, records
+from rafthttp.features.queues import calls, operations
+from rafthttp.state.since import SINCE, Since
 
 PAGE = "docs/how-to/building/run-celery-beat.md"
 
@@ -296,8 +297,9 @@ def test_a_run_that_is_routed_to_no_queue_counts(beats):
 @pytest.mark.varying
 def test_beat_waits_until_all_members_know_schedules(beats, monkeypatch, caplog):
     with monkeypatch.context() as patch:
-        patch.setattr(records, "SCHEDULES_SINCE", 1000)
-        patch.setattr(records, "ALL_SINCE", 1000)
+        for kind in (operations.DeclareSchedule, operations.SendRun):
+            patch.setattr(kind, SINCE, Since(1000, {}))
+        patch.setattr(operations, "ALL_SINCE", 1000)
         beat = beats.start()
         assert beats.tick(beat, minutes=1) == 0
     assert "not all members know it yet" in caplog.text

@@ -29,6 +29,7 @@ from rafthttp.features.cache.operations import Delete
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.raft import FileSnapshotStore, SqliteStore
+from rafthttp.state.since import SINCE, Since, version_of
 
 MIB = 1 << 20
 
@@ -204,8 +205,8 @@ async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
 
 
 async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
-    monkeypatch.setattr(Delete, "since", ClusterState.version + 1)
-    monkeypatch.setattr("rafthttp.features.cache.operations.ALL_SINCE", Delete.since)
+    monkeypatch.setattr(Delete, SINCE, Since(ClusterState.version + 1, {}))
+    monkeypatch.setattr("rafthttp.features.cache.operations.ALL_SINCE", version_of(Delete))
     async with Node() as node:
         await node.cache.set("key", 1)
         with pytest.raises(VersionError, match="not all members know it yet"):

@@ -425,8 +425,3 @@ async def test_a_batch_gives_the_same_bytes_as_calls_that_go_alone(monkeypatch):
     monkeypatch.setattr(ClientEndpoint, "_is_ordinary", lambda *_: False)
     assert count == 7
     assert await run_all() == (batched, 0)
-
-
-def test_a_batch_of_queues_checks_the_latest_of_their_versions():
-    versions = [value for name, value in vars(records).items() if name.endswith("_SINCE")]
-    assert max(versions) == records.ALL_SINCE

@@ -17,6 +17,7 @@ from rafthttp.http.headers import Headers
 from rafthttp.member.forwarding.format import decode_answers
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.since import version_of
 
 CACHE = CacheRequests.of("default", None)
 HOUR_SECONDS = 3600
@@ -62,7 +63,7 @@ async def time_out(*_):
 @pytest.mark.parametrize(
     ("change", "since"),
     [
-        (CACHE.store("a", b"1", None, True), cache_operations.Store.since),
+        (CACHE.store("a", b"1", None, True), version_of(cache_operations.Store)),
         (calls.put("mail", b"hello"), records.QUEUES_SINCE),
     ],
     ids=["cache", "queues"],

@@ -22,7 +22,7 @@ from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.local.sharing import SharingLeader
 from rafthttp.features.cache.operations import Census, Clear, Fetch, Get, Operation, Peek, Scan
 from rafthttp.features.cache.recent_reads import RecentReads
-from rafthttp.features.cache.records import BY_SIZE_SINCE, NAMESPACES_MAX, deadline_of
+from rafthttp.features.cache.records import BY_SIZE_SINCE, CACHE_SINCE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import BatchTime, Counts, Family, Feature, Features
@@ -31,6 +31,7 @@ from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft, leases_of
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.since import version_of
 from rafthttp.support.supervisor import BackgroundTasks
 
 _ANSWER_SIZE_BYTES_MAX: Final = 32 << 20
@@ -136,7 +137,7 @@ class CacheFeature(Feature):
 
         Without a leader the log cannot decide. Its last time then counts on by a monotonic clock.
         """
-        if not (isinstance(operation, Get) and self._cluster.has_version(operation.since)):
+        if not (isinstance(operation, Get) and self._cluster.has_version(CACHE_SINCE)):
             return None
         if not self._answered.allows(self._cluster.applied_index, operation.keys):
             return None
@@ -183,8 +184,9 @@ class CacheFeature(Feature):
         return self._cluster.has_version(operations.ALL_SINCE) and not must_rewind
 
     async def _get_ready(self, operation: Operation, seconds: float) -> None:
-        if not self._cluster.has_version(operation.since):
-            await self._cluster.wait_for_version(operation.since, "the cache", seconds)
+        version = version_of(operation)
+        if not self._cluster.has_version(version):
+            await self._cluster.wait_for_version(version, "the cache", seconds)
         if self.clock.follows_wall and self._is_ahead_of_wall():
             await self._calls.call(CacheState.rewind_cache, (), {}, seconds)
 

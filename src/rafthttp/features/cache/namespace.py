@@ -10,6 +10,9 @@ from typing import Final
 
 from rafthttp.features.cache.policies import AGE, EVEN_SESSIONS, FIFO, OF_SESSIONS
 from rafthttp.features.cache.records import (
+    BY_AGE_SINCE,
+    BY_SIZE_SINCE,
+    CACHE_SINCE,
     NEVER,
     SIZE_BYTES_DEFAULT,
     VALUE_AT,
@@ -32,6 +35,7 @@ from rafthttp.features.cache.sizes import (
 )
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.state.expiring import Deadlines
+from rafthttp.state.since import since
 from rafthttp.support.object_graphs import discard
 
 _LOWERING_NS: Final = 3600 * 10**9
@@ -42,6 +46,18 @@ ON_EVICTION: Final[ContextVar[Callable[[Namespace, str], None]]] = ContextVar("o
 """Gets each key that the running command evicts, expired or not. Each has its own context."""
 
 
+@since(
+    CACHE_SINCE,
+    is_by_size=BY_SIZE_SINCE,
+    classes=BY_SIZE_SINCE,
+    written_ns=BY_SIZE_SINCE,
+    pool=BY_SIZE_SINCE,
+    policy=BY_AGE_SINCE,
+    written_bytes=BY_AGE_SINCE,
+    young=BY_AGE_SINCE,
+    stored_ns=BY_AGE_SINCE,
+    evicted_age_ns=BY_AGE_SINCE,
+)
 @dataclass
 class Namespace:
     """The keys of one namespace.

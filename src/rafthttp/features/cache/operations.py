@@ -3,9 +3,9 @@
 An operation is msgpack `[kind, namespace, field, ...]`. Its answer is `[0, result]`, or the number
 of an exception and its text.
 
-To add a call to the cache, write a class here and add it to `Change`. Raise `ClusterState.version`,
-and set the class's `since` to it. Then add its request to `requests.py`, and its methods to
-`handles.py`. Never change the fields or the effect of an existing class, because logs have it.
+To add a call to the cache, write a class here, as docs/internals/recipes.md says under "Change what
+the log has". Then add its request to `requests.py`, and its methods to `handles.py`. Never change
+the fields or the effect of an existing class, because logs have it.
 `keys_of` must know the class, so that a caller reads its own writes. If that function returns every
 key that the operation may change, also list the class in `local/entries.py`. Otherwise each call
 removes its whole namespace from the tables of local reads.
@@ -46,6 +46,7 @@ from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.features.requests import Use
 from rafthttp.raft.errors import EntryTooLargeError, OverloadedError
 from rafthttp.state.expiring import TTL_SECONDS_MAX
+from rafthttp.state.since import since, version_of
 
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
 _BODY_BYTES_MAX: Final = 4096
@@ -62,12 +63,11 @@ REFUSALS: Final = (KeyError, TypeError, OverflowError, EntryTooLargeError, Overl
 """What an operation raises before it changes anything. In an answer, the first is number 1."""
 
 
+@since(CACHE_SINCE)
 class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True, gc=False):
     namespace: NamespaceName
 
     is_query: ClassVar[bool] = False
-    since: ClassVar[int] = CACHE_SINCE
-    """No member writes it before this version of `ClusterState` is active."""
 
 
 class Get(_Operation):
@@ -85,6 +85,7 @@ class Fetch(Get):
     """
 
 
+@since(BY_SIZE_SINCE)
 class Scan(_Operation):
     """List some keys with a prefix; it is never in the log. `scans.py` has the rules.
 
@@ -96,7 +97,6 @@ class Scan(_Operation):
     position: _Count
 
     is_query: ClassVar[bool] = True
-    since: ClassVar[int] = BY_SIZE_SINCE
 
 
 class Peek(_Operation):
@@ -124,6 +124,7 @@ class _WriteOperation(_Operation):
     """For `Namespace.ask_for_limit`; 0 leaves the limit as it is."""
 
 
+@since(CACHE_SINCE)
 class Store(_WriteOperation):
     """Store values. The result has a byte for each key: whether it was stored."""
 
@@ -143,6 +144,7 @@ class Store(_WriteOperation):
         return bytes(stored)
 
 
+@since(CACHE_SINCE)
 class Increase(_WriteOperation):
     """Add to integers. The result has their new values."""
 
@@ -171,6 +173,7 @@ class Increase(_WriteOperation):
         return numbers
 
 
+@since(CACHE_SINCE)
 class Touch(_WriteOperation):
     """Give keys a new ttl. The result has a byte for each key: whether it exists."""
 
@@ -185,6 +188,7 @@ class Touch(_WriteOperation):
         return bytes([found[key] is not None for key in self.keys])
 
 
+@since(CACHE_SINCE)
 class Delete(_WriteOperation):
     """Remove keys. The result has a byte for each key: whether it existed."""
 
@@ -195,6 +199,7 @@ class Delete(_WriteOperation):
         return bytes([key in space.records and space.remove(key) > now_ns for key in self.keys])
 
 
+@since(CACHE_SINCE)
 class Clear(_WriteOperation):
     """Remove all keys. The result is their number, with expired ones that were not yet removed."""
 
@@ -205,6 +210,7 @@ class Clear(_WriteOperation):
         return count
 
 
+@since(CACHE_SINCE)
 class Hit(_WriteOperation):
     """Count a hit of a rate limit if it fits (`windows.py`). The result is whether it did."""
 
@@ -224,10 +230,9 @@ class Hit(_WriteOperation):
         return fits
 
 
+@since(RESULTS_SINCE)
 class Announce(Store):
     """Store values, and broadcast each to `topic_of` its key, for those who wait for it."""
-
-    since: ClassVar[int] = RESULTS_SINCE
 
     def broadcasts(self) -> list[tuple[str, bytes]]:
         """Return the topics and bodies. That of a large value is empty: listeners read the key."""
@@ -237,13 +242,12 @@ class Announce(Store):
         ]
 
 
+@since(EXCHANGE_SINCE)
 class Exchange(Announce):
     """Do as `Announce`, or raise `KeyError` unless each key has the value that the caller read."""
 
     digest: Annotated[bytes, Meta(max_length=32)]
     """The `digest_of` that value."""
-
-    since: ClassVar[int] = EXCHANGE_SINCE
 
     def apply(self, space: Namespace, now_ns: int) -> bytes:
         """Change a namespace, and return the result."""
@@ -254,6 +258,7 @@ class Exchange(Announce):
         return super().apply(space, now_ns)
 
 
+@since(RESULTS_SINCE)
 class Append(_WriteOperation):
     """Add an item to a list, unless it has one of that name. The result is the list's length.
 
@@ -266,8 +271,6 @@ class Append(_WriteOperation):
     value: _Value
     ttl_ns: _Ttl
     room_bytes: _Count
-
-    since: ClassVar[int] = RESULTS_SINCE
 
     def apply(self, space: Namespace, now_ns: int) -> int:
         """Change a namespace, and return the result."""
@@ -311,7 +314,7 @@ Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce |
 Query: TypeAlias = Get | Fetch | Scan | Peek | Census
 Operation: TypeAlias = Query | Change
 
-ALL_SINCE: Final[int] = max(kind.since for kind in get_args(Operation))
+ALL_SINCE: Final[int] = max(map(version_of, get_args(Operation)))
 """From this version of `ClusterState` on, members know every operation."""
 
 

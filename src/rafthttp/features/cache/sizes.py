@@ -18,7 +18,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from rafthttp.features.cache.records import VALUE_AT
+from rafthttp.features.cache.records import BY_AGE_SINCE, BY_SIZE_SINCE, VALUE_AT
+from rafthttp.state.since import since
 
 TINY_RECORD_MAX: Final = VALUE_AT + 1 + 128
 """The longest record of class 0."""
@@ -28,6 +29,7 @@ _OLDEST_SHARE: Final = 64
 """`list_oldest` lists the number of keys divided by this, but at least this many."""
 
 
+@since(BY_SIZE_SINCE, oldest_stamp=BY_AGE_SINCE)
 @dataclass(slots=True)
 class SizeClass:
     """The keys of one namespace in a class above 0.
@@ -51,6 +53,7 @@ class SizeClass:
         return peek_oldest(self.oldest)
 
 
+@since(BY_AGE_SINCE)
 @dataclass(slots=True)
 class YoungKeys:
     """The keys of class 0 that were used last, in two generations of a quarter of the class each.

@@ -21,10 +21,12 @@ from rafthttp.features.cache.policies import (
 from rafthttp.features.cache.records import (
     BY_AGE_SINCE,
     BY_SIZE_SINCE,
+    CACHE_SINCE,
     CLOCKS_MIN,
     EVEN_SESSIONS_SINCE,
     FAIR_SESSIONS_SINCE,
     LEAP_NS,
+    LOCAL_READS_SINCE,
     NAMESPACES_MAX,
 )
 from rafthttp.features.requests import with_index
@@ -32,6 +34,7 @@ from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.expiring import REMOVALS_MAX, Expiring, Removal
 from rafthttp.state.machine import command
+from rafthttp.state.since import since
 
 
 class Watcher(Protocol):
@@ -59,6 +62,16 @@ def _even_out_sessions(space: Namespace) -> None:
         space.policy = EVEN_SESSIONS
 
 
+@since(
+    CACHE_SINCE,
+    pool_bytes=BY_SIZE_SINCE,
+    cache_index=BY_SIZE_SINCE,
+    clock_poll=BY_SIZE_SINCE,
+    clocks=BY_SIZE_SINCE,
+    shared_namespaces=LOCAL_READS_SINCE,
+    lease_members=LOCAL_READS_SINCE,
+    pool_written_bytes=BY_AGE_SINCE,
+)
 class CacheState(Expiring, FeatureState):
     """The keys of the cache."""
 
@@ -117,6 +130,7 @@ class CacheState(Expiring, FeatureState):
             names.update({id(one): name for name, one in self.namespaces.items()})
         self._report_evictions(names.get(id(space), ""), (key,))
 
+    @since(LOCAL_READS_SINCE)
     @command
     def share_cache(self, names: list[str]) -> None:
         """Let tables have the keys of more namespaces, up to `NAMESPACES_MAX` in all."""
@@ -126,11 +140,13 @@ class CacheState(Expiring, FeatureState):
                 if watcher := self._watcher_of(name):
                     watcher.on_changed(name, None)
 
+    @since(LOCAL_READS_SINCE)
     @command
     def unshare_cache(self) -> None:
         """Share no namespace until a host asks for it again."""
         self.shared_namespaces = {}
 
+    @since(LOCAL_READS_SINCE)
     @command
     def confirm_lease_members(self, ids: list[str]) -> None:
         """Replace `lease_members`."""
@@ -151,11 +167,13 @@ class CacheState(Expiring, FeatureState):
         self.clock_ns = now_ns
         return now_ns
 
+    @since(BY_SIZE_SINCE)
     @command
     def poll_clocks(self, host: str, time_ns: int) -> None:
         """Ask all members for their time of day, and give that of one host."""
         self.clock_poll, self.clocks = self.entry.index, {host: time_ns}
 
+    @since(BY_SIZE_SINCE)
     @command
     def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
         """Move the clock to a time that two hosts have reached, or one if that `is_enough`."""
@@ -170,6 +188,7 @@ class CacheState(Expiring, FeatureState):
         if agree or len(times) >= CLOCKS_MIN:
             self.clock_poll, self.clocks = 0, {}
 
+    @since(CACHE_SINCE)
     @command
     def change_cache(self, least_ns: int, operation: bytes) -> bytes:
         """Apply one of `operations.Change`, and return its answer; see `with_index`."""
@@ -227,6 +246,7 @@ class CacheState(Expiring, FeatureState):
         if space.pool:
             space.written_bytes = self._written_bytes(space)
 
+    @since(BY_AGE_SINCE)
     @command
     def mark_cache_reads(self, keys: dict[str, list[str]]) -> None:
         """Make keys young, given by namespace. No value changes, so the tables stay valid."""
@@ -296,6 +316,7 @@ class CacheState(Expiring, FeatureState):
         written = operations.keys_of(change)
         self._count(space, -pools.make_room(spaces, space, written, growth, fair_growth, now_ns))
 
+    @since(CACHE_SINCE)
     @command
     def trim_cache(self, least_ns: int) -> None:
         """Remove some keys that have expired, or that exceed a lowered limit."""
@@ -305,6 +326,7 @@ class CacheState(Expiring, FeatureState):
             left -= space.trim(now_ns, left)
             self._count(space, space.size_bytes - size_bytes)
 
+    @since(BY_SIZE_SINCE)
     @command
     def rewind_cache(self) -> None:
         """Set the clock back to this entry's time. Only a member in memory does so, for tests."""

@@ -6,7 +6,9 @@ from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 from rafthttp.features.locks.state import Locks
+from rafthttp.state.builtin.versions import FORMAT_1_SINCE
 from rafthttp.state.machine import command, query
+from rafthttp.state.since import since
 
 CLOCK_SECONDS_MAX: Final = 60.0
 """How far the clocks of two members may be apart. A run that is due later than this after the time
@@ -31,6 +33,7 @@ Ending = Literal["done", "failed", "timed out"]
 """How an attempt has ended. Nobody records the end of one that was interrupted."""
 
 
+@since(FORMAT_1_SINCE)
 @dataclass
 class Run:
     """The latest run of a job.
@@ -47,6 +50,7 @@ class Run:
     earlier: tuple[int, ...] = ()
 
 
+@since(ATTEMPTS_SINCE, requested=REQUESTS_SINCE)
 @dataclass(frozen=True)
 class Plan:
     """The schedule of a job that was last declared or followed.
@@ -65,6 +69,7 @@ class Plan:
     requested: int = 0
 
 
+@since(ATTEMPTS_SINCE)
 @dataclass(frozen=True)
 class Attempt:
     """The latest call of a job's function. Times are milliseconds since 1970, by a leader's clock.
@@ -102,6 +107,7 @@ class Attempt:
         return self.ending is None and now - self.began / 1000 > STEADY_SECONDS
 
 
+@since(ATTEMPTS_SINCE)
 @dataclass(frozen=True)
 class Permit:
     """The answer to a request to begin an attempt.
@@ -119,6 +125,7 @@ class Permit:
     failures: int = 0
 
 
+@since(FORMAT_1_SINCE, plans=ATTEMPTS_SINCE, attempts=ATTEMPTS_SINCE)
 class Runs(Locks):
     """The runs of jobs. Only the holder of a job's lock may begin one.
 
@@ -134,6 +141,7 @@ class Runs(Locks):
     attempts: dict[str, Attempt]
     """The same. Empty before version 3."""
 
+    @since(FORMAT_1_SINCE)
     @command
     def begin(self, job: str, fence: int, due: int, *, again: bool) -> Begun:
         """Begin a run of a job, for the holder of the job's lock.
@@ -162,6 +170,7 @@ class Runs(Locks):
             self.runs[job] = Run(due, is_done=False, earlier=earlier)
         return "done" if is_new else "begun"
 
+    @since(FORMAT_1_SINCE)
     @command
     def end(self, job: str, due: int) -> None:
         """Record that a run has ended."""
@@ -174,6 +183,7 @@ class Runs(Locks):
         """Return whether all members know the commands of version 3."""
         return self._active_version >= ATTEMPTS_SINCE
 
+    @since(ATTEMPTS_SINCE)
     @command
     def declare(self, schedules: dict[str, str], unchanged: list[str]) -> list[int]:
         """Record the schedules of a member that starts. Return `Plan.since` for each.
@@ -188,6 +198,7 @@ class Runs(Locks):
             self._follow(job, schedule, 0 if is_known else self._now())
         return [self.plans[job].since for job in schedules]
 
+    @since(ATTEMPTS_SINCE)
     @command
     def begin_attempt(
         self,
@@ -242,6 +253,7 @@ class Runs(Locks):
         self.attempts[job] = Attempt(member, fence, due, zone, now, failures, error)
         return Permit("begun", zone=zone, failures=failures)
 
+    @since(ATTEMPTS_SINCE)
     @command
     def end_attempt(
         self,
@@ -274,6 +286,7 @@ class Runs(Locks):
                 pause=pause,
             )
 
+    @since(REQUESTS_SINCE)
     @command
     def request_run(self, job: str) -> None:
         """Ask for an attempt of a job now. The next one that begins fulfils the request.

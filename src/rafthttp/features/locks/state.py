@@ -13,10 +13,12 @@ from typing import Final
 
 from rafthttp.features.locks.turns import Turns
 from rafthttp.state.builtin.feature_state import FeatureState
+from rafthttp.state.builtin.versions import FORMAT_1_SINCE
 from rafthttp.state.machine import command
+from rafthttp.state.since import since
 
 CLAIM_TIMES_SINCE: Final = 3
-"""The version of `ClusterState` that has `Claim.since`."""
+"""The version of `ClusterState` that has `Claim.since`, `expire_all` and `find_holders`."""
 
 HELD_TIMES_SINCE: Final = 15
 """The version of `ClusterState` that has `Claim.held_since`."""
@@ -31,6 +33,13 @@ _WITHDRAWN_MAX: Final = 10_000
 """Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
 
 
+@since(
+    FORMAT_1_SINCE,
+    since=CLAIM_TIMES_SINCE,
+    held_since=HELD_TIMES_SINCE,
+    is_revoked=REVOKED_CLAIMS_SINCE,
+    ttl_serial=CHANGED_TTLS_SINCE,
+)
 @dataclass
 class Claim:
     """A place in the queue for a lock. The first in the queue holds the lock.
@@ -73,6 +82,7 @@ class _Derived:
         self.claims: dict[int, Claim] | None = None
 
 
+@since(FORMAT_1_SINCE)
 class Locks(FeatureState):
     """The claims for all locks.
 
@@ -89,6 +99,7 @@ class Locks(FeatureState):
     withdrawn: dict[str, None]
     """The last requests that `withdraw` was called for, the oldest first."""
 
+    @since(FORMAT_1_SINCE)
     @command
     def acquire(self, name: str, owner: str, request: str, ttl: float) -> tuple[int, bool]:
         """Take the lock, or the last place in its queue. Return the fence, and whether it is held.
@@ -112,6 +123,7 @@ class Locks(FeatureState):
             self._note_holder(fence)
         return fence, fence == queue[0]
 
+    @since(FORMAT_1_SINCE)
     @command
     def renew(self, fences: list[int]) -> list[int]:
         """Renew claims. Return those that still exist, and are not revoked."""
@@ -121,6 +133,7 @@ class Locks(FeatureState):
             claims[fence].renewed = index
         return kept
 
+    @since(CHANGED_TTLS_SINCE)
     @command
     def renew_for(self, fence: int, ttl: float, serial: int) -> bool:
         """Renew a claim with another ttl. Return whether it still exists, and is not revoked.
@@ -137,6 +150,7 @@ class Locks(FeatureState):
             claim.ttl_serial = serial
         return True
 
+    @since(FORMAT_1_SINCE)
     @command
     def release(self, name: str, request: str) -> None:
         """Give up the claim of this request, if there is one, and also a revoked one."""
@@ -146,6 +160,7 @@ class Locks(FeatureState):
         if queue and self.claims[queue[0]].request == request:
             self._remove(queue[0])
 
+    @since(FORMAT_1_SINCE)
     @command
     def withdraw(self, name: str, request: str) -> None:
         """Release a claim, and let a later `acquire` of this request take nothing.
@@ -159,6 +174,7 @@ class Locks(FeatureState):
         if len(self.withdrawn) > _WITHDRAWN_MAX:
             del self.withdrawn[next(iter(self.withdrawn))]
 
+    @since(REVOKED_CLAIMS_SINCE)
     @command
     def revoke_claim(self, name: str, fence: int, force: bool) -> bool:
         """Refuse all further renewals of a lock's holder. Return whether that claim is revoked.
@@ -182,6 +198,7 @@ class Locks(FeatureState):
             claim.is_revoked = True
         return True
 
+    @since(FORMAT_1_SINCE)
     @command
     def expire(self, fence: int, renewed: int) -> bool:
         """Remove a claim whose last renewal is still the one at the log index `renewed`.
@@ -195,12 +212,14 @@ class Locks(FeatureState):
         self._remove(fence)
         return True
 
+    @since(CLAIM_TIMES_SINCE)
     @command
     def expire_all(self, fences: list[int], renewals: list[int]) -> None:
         """Do the same as `expire` for many claims, each with its renewal."""
         for fence, renewed in zip(fences, renewals, strict=False):
             self.expire(fence, renewed)
 
+    @since(CLAIM_TIMES_SINCE)
     @command
     def find_holders(self, fences: list[int]) -> list[int]:
         """Return the claims that hold their locks. It is for a member that gets no entries."""

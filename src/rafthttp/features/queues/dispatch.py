@@ -41,6 +41,7 @@ from rafthttp.features.queues.records import (
     number_in,
 )
 from rafthttp.state.expiring import REMOVALS_MAX
+from rafthttp.state.since import since
 
 _DELIVERY_BITS: Final = 10
 """Deliveries are numbered by the log index, so the restore of a backup repeats no number. That
@@ -53,6 +54,12 @@ HEAP_SLACK: Final = 64
 """A heap may have this many obsolete items beyond its proportional limit before it is rebuilt."""
 
 
+@since(
+    records.QUEUES_SINCE,
+    delayed_bytes=records.FULL_QUEUES_SINCE,
+    revoked_bytes=records.BUSY_QUEUES_SINCE,
+    reply_bytes=records.BUSY_QUEUES_SINCE,
+)
 class Dispatcher(Locks, CacheState):
     """The fields of `QueueState`. Its commands call these methods."""
 

@@ -36,6 +36,7 @@ from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.since import version_of
 from rafthttp.support.supervisor import BackgroundTasks
 
 _WAIT_SECONDS_MAX: Final = 1.0
@@ -142,7 +143,7 @@ class QueueFeature(Feature):
     def is_ready(self) -> bool:
         """Return whether no operation needs `_get_ready` (`Feature.is_ready`)."""
         cluster = self._cluster
-        return cluster.has_version(records.ALL_SINCE) and not cluster.fsm.rules.is_too_old
+        return cluster.has_version(operations.ALL_SINCE) and not cluster.fsm.rules.is_too_old
 
     async def _get_ready(self, operation: operations.Operation, seconds: float) -> None:
         """Wait for the version that an operation needs, or refuse it."""
@@ -151,18 +152,20 @@ class QueueFeature(Feature):
             await cluster.wait_for_version(
                 records.QUEUES_SINCE, operations.UseQueues.subject, seconds
             )
-        await self._check_producer(operation, seconds)
-        match operation:
-            case operations.DeclareSchedule() | operations.SendRun():
-                if not cluster.has_version(records.SCHEDULES_SINCE):
-                    await cluster.wait_for_version(records.SCHEDULES_SINCE, "a scheduler", seconds)
-            case operations.Cancel():
-                if not cluster.has_version(records.BUSY_QUEUES_SINCE):
-                    await cluster.wait_for_version(records.BUSY_QUEUES_SINCE, "a task", seconds)
-            case operations.PutBatch():
-                await self._check_version(records.BUSY_QUEUES_SINCE, "a producer", seconds)
-            case Update():
-                await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)
+        await self._wait_out_pause(operation, seconds)
+        untraced, _ = operations.split_trace(operation)  # a trace is dropped instead of waiting
+        newest = operations.find_newest(untraced)
+        version = version_of(newest)
+        if cluster.has_version(version):
+            return
+        if not newest.has_fallback:
+            await cluster.wait_for_version(version, newest.caller, seconds)
+            return
+        await cluster.read_index(timeout=seconds)
+        if not cluster.has_version(version):
+            raise VersionError(
+                f"not all members know this call of {newest.caller}. Nothing was done"
+            )
 
     def is_urgent(self, operation: operations.Operation) -> bool:
         """Return whether it is a consumer's change (`Feature.is_urgent`)."""
@@ -187,11 +190,10 @@ class QueueFeature(Feature):
         method = self._consume if isinstance(change, _CONSUMERS_CHANGES) else self._change_queues
         return bytes(self._cluster.fsm.result(method, applied))
 
-    async def _check_producer(self, operation: operations.Operation, seconds: float) -> None:
+    async def _wait_out_pause(self, operation: operations.Operation, seconds: float) -> None:
         """Refuse a producer's operation that others would not understand.
 
         Raises:
-            VersionError: not all members know it.
             PausedError: it has values of a release that awaits its activation. Processes of the
                 active release would take them for their own.
         """
@@ -200,20 +202,6 @@ class QueueFeature(Feature):
             await self._cluster.read_index(timeout=seconds)
             if fsm.is_paused:
                 await self._cluster.calls.wait_for_release(seconds)
-        if operations.needs_full_queues(operation):
-            await self._check_version(records.FULL_QUEUES_SINCE, "a producer", seconds)
-        if isinstance(operation, operations.Timely):
-            await self._check_version(records.BUSY_QUEUES_SINCE, "a producer", seconds)
-
-    async def _check_version(self, version: int, caller: str, seconds: float) -> None:
-        """Raise `VersionError` unless all members have a version.
-
-        Unlike `wait_for_version`, this activates no release, since the caller can do without it.
-        """
-        if not self._cluster.has_version(version):
-            await self._cluster.read_index(timeout=seconds)
-            if not self._cluster.has_version(version):
-                raise VersionError(f"not all members know this call of {caller}. Nothing was done")
 
     async def _replicate_change(
         self,

@@ -10,7 +10,9 @@ from typing import Final
 
 from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.operations import DeclareSchedule
+from rafthttp.features.queues.records import SCHEDULES_SINCE
 from rafthttp.raft.errors import QueueFullError
+from rafthttp.state.since import since
 
 ENTRIES_MAX = 10_000
 """All schedules together have at most this many entries. It is not `Final`, for tests."""
@@ -22,6 +24,7 @@ _AHEAD_US_MAX: Final = 3600 * 10**6
 """A last run that is further ahead of both the sender and the leader came from a wrong clock."""
 
 
+@since(SCHEDULES_SINCE)
 class LastRuns(Dispatcher):
     """The fields of `QueueState` for schedules. A key has the names of a schedule and an entry."""
 

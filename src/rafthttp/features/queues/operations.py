@@ -2,12 +2,13 @@
 
 An operation is msgpack `[kind, field, ...]`. Its answer is `[result, refusal]`, where the refusal
 is empty or the text of a `QueueFullError`. Never change the fields or the effect of a class that is
-no query, because logs have it.
+no query, because logs have it. To add one, follow "Change what the log has" in
+docs/internals/recipes.md.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias, get_args
 
 from msgspec import Meta, Struct, msgpack
 from msgspec.structs import astuple, replace
@@ -16,8 +17,10 @@ from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import records
 from rafthttp.features.queues.records import Disposition
 from rafthttp.features.requests import FeatureCall, Use
+from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.since import since, version_of
 
 LISTED_MAX: Final = 1000
 """An answer for operators lists at most this many queues or messages."""
@@ -27,6 +30,7 @@ REVOKED_MAX: Final = 1000
 REVOCATION_ID_BYTES: Final = 16
 BATCH_LENGTH_MAX: Final = 100
 """One `PutBatch` has at most this many messages, so that it holds up no other command for long."""
+_SUBJECT: Final = "a queue or a broadcast"
 
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=records.NAME_LENGTH_MAX)]
 _Text: TypeAlias = Annotated[str, Meta(max_length=records.NAME_LENGTH_MAX)]
@@ -53,6 +57,7 @@ Event: TypeAlias = Literal[Disposition, "refused", "timeout", "last timeout"]
 """What happens to a delivery. After a timeout, it stays held until the next event."""
 
 
+@since(records.ENDINGS_SINCE)
 class Settlement(Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
     """What a consumer says about one delivery.
 
@@ -73,12 +78,18 @@ class Settlement(Struct, array_like=True, frozen=True, forbid_unknown_fields=Tru
 
 class _QueueOperation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True):
     is_query: ClassVar[bool] = False
+    caller: ClassVar[str] = _SUBJECT
+    """The `VersionError` names this, if the operation's version is not active."""
+    has_fallback: ClassVar[bool] = False
+    """Whether the caller can do without the operation. If so, it activates no release."""
 
 
+@since(records.QUEUES_SINCE)
 class _Query(_QueueOperation):
     is_query: ClassVar[bool] = True
 
 
+@since(records.QUEUES_SINCE)
 class Put(_QueueOperation):
     """Add a message; see `calls.put`. The result is its number."""
 
@@ -92,31 +103,44 @@ class Put(_QueueOperation):
     is_sequel: bool
 
 
+@since(records.FULL_QUEUES_SINCE)
 class PutRevocable(Put):
     """Add a message that a `Revoke` with its id finds."""
 
     revocation_id: _RevocationId
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.TRACES_SINCE)
 class PutTraced(Put):
-    """Add a message with its sender's trace. Logs have it from `records.TRACES_SINCE` on."""
+    """Add a message with its sender's trace. Before its version, it enters the log as a `Put`."""
 
     trace: _Trace
 
 
+@since(records.FULL_QUEUES_SINCE)
 class Revoke(_QueueOperation):
     """Mark the messages with these ids, and make them due. The result is their number."""
 
     revocation_ids: Annotated[list[_RevocationId], Meta(max_length=REVOKED_MAX)]
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.BUSY_QUEUES_SINCE)
 class Cancel(_QueueOperation):
     """Remove the undelivered message with a key. The result is whether there is one."""
 
     queue: _Name
     key: Annotated[str, Meta(min_length=1, max_length=records.KEY_LENGTH_MAX)]
 
+    caller: ClassVar[str] = "a task"
 
+
+@since(records.FULL_QUEUES_SINCE)
 class PutReply(Put):
     """Add a message that is dropped once its queue is unused for a time.
 
@@ -126,7 +150,11 @@ class PutReply(Put):
 
     queue_expires_ns: _Ns
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.BUSY_QUEUES_SINCE)
 class PutBatch(_QueueOperation):
     """Add messages in their order, and stop before one whose queue is half full or would refuse it.
 
@@ -136,14 +164,22 @@ class PutBatch(_QueueOperation):
 
     messages: Annotated[list[Put | PutRevocable | PutReply], Meta(max_length=BATCH_LENGTH_MAX)]
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.FULL_QUEUES_SINCE)
 class DeclareReplies(_QueueOperation):
     """Use a queue, and set for how long it may be unused and keep its replies. 0 means for ever."""
 
     queue: _Name
     expires_ns: _Ns
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.QUEUES_SINCE)
 class Publish(_QueueOperation):
     """Broadcast a body. The result is the log index."""
 
@@ -151,6 +187,7 @@ class Publish(_QueueOperation):
     body: _Body
 
 
+@since(records.QUEUES_SINCE)
 class Purge(_QueueOperation):
     """Remove the messages that nobody holds, or the dead letters. The result is their number."""
 
@@ -158,6 +195,7 @@ class Purge(_QueueOperation):
     is_dead: bool
 
 
+@since(records.QUEUES_SINCE)
 class Revive(_QueueOperation):
     """Let some dead letters of a queue, or all, wait again. The result is their number."""
 
@@ -165,6 +203,7 @@ class Revive(_QueueOperation):
     numbers: Annotated[list[_Count], Meta(max_length=records.DEAD_MAX)] | None
 
 
+@since(records.QUEUES_SINCE)
 class Limit(_QueueOperation):
     """Set the limit of a queue, or without a name that of all. With 0 it is the default.
 
@@ -175,6 +214,7 @@ class Limit(_QueueOperation):
     size_bytes: _Count
 
 
+@since(records.SCHEDULES_SINCE)
 class DeclareSchedule(_QueueOperation):
     """Store which entries a periodic schedule has. The result maps each to its last run.
 
@@ -185,7 +225,10 @@ class DeclareSchedule(_QueueOperation):
     schedule: _Name
     starts_us: dict[_Name, _Time]
 
+    caller: ClassVar[str] = "a scheduler"
 
+
+@since(records.SCHEDULES_SINCE)
 class SendRun(_QueueOperation):
     """Advance an entry's last run and add all its messages, or do nothing.
 
@@ -198,17 +241,24 @@ class SendRun(_QueueOperation):
     run_us: _Time
     messages: list[Put | PutRevocable | PutReply | Publish]
 
+    caller: ClassVar[str] = "a scheduler"
 
+
+@since(records.BUSY_QUEUES_SINCE)
 class Timely(_QueueOperation):
     """Make a change, unless its entry is later than `latest_ns` by the leader's time of day.
 
-    The result is that of the change, or else nil. Members know it from `BUSY_QUEUES_SINCE` on.
+    The result is that of the change, or else nil.
     """
 
     latest_ns: _Time
     change: Put | PutTraced | PutRevocable | PutReply | PutBatch | SendRun
 
+    caller: ClassVar[str] = "a producer"
+    has_fallback: ClassVar[bool] = True
 
+
+@since(records.QUEUES_SINCE)
 class Join(_QueueOperation):
     """Add a consumer that wants nothing yet, with a claim of its name. The result is the fence."""
 
@@ -217,6 +267,7 @@ class Join(_QueueOperation):
     ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN, le=records.LEASE_SECONDS_MAX)]
 
 
+@since(records.QUEUES_SINCE)
 class Work(_QueueOperation):
     """Renew a consumer's claim, and make its changes.
 
@@ -238,8 +289,9 @@ class Work(_QueueOperation):
     leaves: bool
 
 
+@since(records.ENDINGS_SINCE)
 class Update(_QueueOperation):
-    """Do the same as `Work`, with all events, from version `records.ENDINGS_SINCE` on.
+    """Do the same as `Work`, with all events.
 
     The `records.Consumer` stores its `concurrency`, `takes_reports` and `is_stopping`.
     """
@@ -254,6 +306,9 @@ class Update(_QueueOperation):
     concurrency: Annotated[int, Meta(ge=0, le=records.HELD_MAX)]
     takes_reports: bool
     is_stopping: bool
+
+    caller: ClassVar[str] = "a consumer"
+    has_fallback: ClassVar[bool] = True
 
     def as_work(self) -> Work:
         """Return the nearest operation that earlier members know."""
@@ -355,7 +410,6 @@ class Received(Struct, array_like=True, frozen=True):
     trace: str = ""
 
 
-_FullQueuesChange: TypeAlias = PutRevocable | Revoke | PutReply | DeclareReplies
 Change: TypeAlias = (
     Put
     | PutTraced
@@ -367,11 +421,17 @@ Change: TypeAlias = (
     | DeclareSchedule
     | SendRun
     | PutBatch
-    | _FullQueuesChange
+    | PutRevocable
+    | Revoke
+    | PutReply
+    | DeclareReplies
 )
 Operation: TypeAlias = (
     Change | Timely | Join | Work | Update | Receive | ReceiveTraced | Listen | Count | Find | Peek
 )
+
+ALL_SINCE: Final[int] = max(TASK_VERSIONS_SINCE, *map(version_of, get_args(Operation)))
+"""From this version of `ClusterState` on, members know every operation and form of a body."""
 
 
 class UseQueues(Use, frozen=True):
@@ -384,7 +444,7 @@ class UseQueues(Use, frozen=True):
 
     trace: _Trace = ""
 
-    subject: ClassVar[str] = "a queue or a broadcast"
+    subject: ClassVar[str] = _SUBJECT
     decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Operation)
 
     @classmethod
@@ -405,13 +465,13 @@ decode_change: Final = msgpack.Decoder(Change | Timely).decode
 decode_work: Final = msgpack.Decoder(Join | Work | Update).decode
 
 
-def needs_full_queues(operation: Operation) -> bool:
-    """Return whether members know an operation only from `records.FULL_QUEUES_SINCE` on."""
-    if isinstance(operation, Timely):
-        return needs_full_queues(operation.change)
-    if isinstance(operation, SendRun):
-        return any(map(needs_full_queues, operation.messages))
-    return isinstance(operation, _FullQueuesChange)
+def find_newest(operation: Operation) -> Operation:
+    """Return the one with the latest version among an operation and those in its fields."""
+    candidates = [operation]
+    for value in astuple(operation):
+        items = value if isinstance(value, list) else [value]
+        candidates += [find_newest(item) for item in items if isinstance(item, Operation)]
+    return max(candidates, key=version_of)
 
 
 def with_plain_puts(operation: Operation) -> Operation:
@@ -438,7 +498,7 @@ def split_trace(operation: Operation) -> tuple[Operation, str]:
     if isinstance(operation, Timely):
         change, trace = split_trace(operation.change)
         return replace(operation, change=change), trace
-    if isinstance(operation, PutTraced):
+    if type(operation) is PutTraced:
         return with_plain_puts(operation), operation.trace
     return operation, ""
 

@@ -8,7 +8,8 @@ from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
-from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
+from rafthttp.state.since import since
 from rafthttp.state.values.checksums import PartlyCompared
 from rafthttp.state.values.measures import Measure
 
@@ -24,8 +25,6 @@ BUSY_QUEUES_SINCE: Final = 15
 """The version in which neither revoked messages nor replies take the room of live messages."""
 TRACES_SINCE: Final = 16
 """The version that has `operations.PutTraced` and `Message.trace`."""
-ALL_SINCE: Final = TASK_VERSIONS_SINCE
-"""The latest version that concerns an operation. From it on, no operation waits for a version."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024
@@ -82,6 +81,16 @@ Disposition: TypeAlias = Literal["done", "retry", "return", "dead", "reported", 
 """
 
 
+@since(
+    QUEUES_SINCE,
+    measure=CHECKED_TASKS_SINCE,
+    label=ENDINGS_SINCE,
+    refused_ns=ENDINGS_SINCE,
+    dead_letter=ENDINGS_SINCE,
+    revocation_id=FULL_QUEUES_SINCE,
+    is_reply=FULL_QUEUES_SINCE,
+    trace=TRACES_SINCE,
+)
 @dataclass(slots=True)
 class Message(PartlyCompared):
     """A message that waits, is delayed, is held, or is dead.
@@ -164,6 +173,19 @@ def number_in(rank: int) -> int:
     return rank & (1 << _NUMBER_BITS) - 1
 
 
+@since(
+    QUEUES_SINCE,
+    side_lanes=ENDINGS_SINCE,
+    refusals=ENDINGS_SINCE,
+    drain=ENDINGS_SINCE,
+    has_reports=ENDINGS_SINCE,
+    delayed_bytes=FULL_QUEUES_SINCE,
+    replies_expire_ns=FULL_QUEUES_SINCE,
+    revoked=BUSY_QUEUES_SINCE,
+    held_revoked=BUSY_QUEUES_SINCE,
+    revoked_bytes=BUSY_QUEUES_SINCE,
+    reply_bytes=BUSY_QUEUES_SINCE,
+)
 @dataclass(slots=True)
 class Queue:
     """One queue. It exists while it has a message, a dead letter, a consumer or its own limit.
@@ -235,6 +257,18 @@ class Queue:
         return max(self.dead / DEAD_MAX, self.dead_bytes / DEAD_BYTES_MAX)
 
 
+@since(
+    QUEUES_SINCE,
+    sends_updates=ENDINGS_SINCE,
+    concurrency=ENDINGS_SINCE,
+    takes_reports=ENDINGS_SINCE,
+    is_stopping=ENDINGS_SINCE,
+    is_shared=ENDINGS_SINCE,
+    suspects=ENDINGS_SINCE,
+    suspected_ns=ENDINGS_SINCE,
+    timeouts=ENDINGS_SINCE,
+    revoked=BUSY_QUEUES_SINCE,
+)
 @dataclass(slots=True)
 class Consumer:
     """A consumer. It exists as long as the claim that has its name.

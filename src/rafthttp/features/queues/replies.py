@@ -24,11 +24,13 @@ from rafthttp.features.queues.fullest import FullestQueues
 from rafthttp.features.queues.operations import PutReply
 from rafthttp.features.queues.records import Message, Queue
 from rafthttp.state.expiring import REMOVALS_MAX
+from rafthttp.state.since import since
 
 _DROPS_PER_COPY: Final = 10_000
 """To find its first item, a dictionary passes all that were removed before it. A copy has none."""
 
 
+@since(records.FULL_QUEUES_SINCE, last_dropped_reply=records.BUSY_QUEUES_SINCE)
 class Replies(Dispatcher):
     """The fields of `QueueState` for replies. Each key is the name of a queue."""
 

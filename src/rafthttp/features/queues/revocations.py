@@ -19,9 +19,16 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafthttp.features.queues.operations import PutRevocable
-from rafthttp.features.queues.records import REVOKED_HELD_MAX, UNLIMITED, Message, Queue
+from rafthttp.features.queues.records import (
+    FULL_QUEUES_SINCE,
+    REVOKED_HELD_MAX,
+    UNLIMITED,
+    Message,
+    Queue,
+)
 from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.suspects import GROUP_LOSSES
+from rafthttp.state.since import since
 
 RECENT_MAX = 50_000
 _RECENT_NS: Final = 3 * 3600 * 10**9
@@ -30,6 +37,7 @@ _SENDER_NS: Final = 10**9
 """A revoked retry waits this long, because its sender stores the state RETRY after sending it."""
 
 
+@since(FULL_QUEUES_SINCE)
 class Revocations(Replies):
     """The fields of `QueueState` for messages with a `revocation_id`."""
 

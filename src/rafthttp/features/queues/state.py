@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, assert_never
 
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
@@ -46,6 +46,7 @@ from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
 from rafthttp.state.machine import StateMachine, command
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.review import Concern, Review
+from rafthttp.state.since import since
 from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import ClassTable
 
@@ -61,6 +62,7 @@ _BODY_DEPENDENT_FIELDS: Final = frozenset(
 """The fields that hold the bodies of messages, or depend on their sizes."""
 
 
+@since(records.QUEUES_SINCE)
 class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     """The queues, their consumers, and the position of the broadcasts."""
 
@@ -71,6 +73,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     last_broadcast: int
     """This is the log index of the latest broadcast."""
 
+    @since(records.QUEUES_SINCE)
     @command
     def change_queues(self, least_ns: int, operation: bytes) -> bytes:
         """Apply one of `operations.Change`, and return its answer.
@@ -90,6 +93,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         except QueueFullError as error:
             return operations.answer_with(None, str(error))
 
+    @since(records.QUEUES_SINCE)
     @command
     def consume(self, least_ns: int, operation: bytes) -> bytes:
         """Apply a `Join`, `Work` or `Update`, and return its answer. No overload holds it up.
@@ -102,6 +106,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         self._fire_due_timers()
         if isinstance(change, (Work, Update)):
             return operations.answer_with(self._update_consumer(change))
+        if not isinstance(change, operations.Join):
+            assert_never(change)
         if change.consumer not in self.consumers:
             if len(self.claims) >= CLAIMS_MAX:
                 return operations.answer_with(None, str(too_many_claims()))
@@ -282,6 +288,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 return self._revoke_messages(revocation_ids)
             case operations.DeclareReplies(name, expires_ns):
                 self._declare_replies(name, expires_ns)
+                return None
             case Cancel(name, key):
                 return self._cancel_message(name, key)
             case Purge(name, is_dead):
@@ -290,7 +297,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 return self._revive_dead_letters(name, numbers)
             case Limit(name, size_bytes):
                 return self._set_limit(name, size_bytes)
-        return None
+            case _:
+                assert_never(change)
 
     def _set_limit(self, name: str, size_bytes: int) -> int | None:
         """Apply a `Limit`, and return its result."""

@@ -1,0 +1,42 @@
+"""`since`: says from which version of `ClusterState` on the log may have a command or a class.
+
+docs/internals/recipes.md has the steps. A test compares these versions with what each release had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple, TypeVar
+
+SINCE: Final = "_raft_since"
+"""The attribute in which a class or a command has its `Since`."""
+
+_T = TypeVar("_T")
+
+
+class Since(NamedTuple):
+    """The arguments of `since`."""
+
+    version: int
+    later_fields: Mapping[str, int]
+
+
+def since(version: int, /, **later_fields: int) -> Callable[[_T], _T]:
+    """Mark an operation, a command or a stored class of the library, without wrapping it.
+
+    Args:
+        version: the first version that has it.
+        later_fields: the first version of each field or argument that was added later.
+    """
+
+    def mark(marked: _T) -> _T:
+        setattr(marked, SINCE, Since(version, later_fields))
+        return marked
+
+    return mark
+
+
+def version_of(operation: object) -> int:
+    """Return the version that must be active for an operation, or for those of a class."""
+    mark: Since = getattr(operation, SINCE)
+    return mark.version

@@ -73,6 +73,12 @@ def test_each_test_with_processes_belongs_to_a_subject_that_contributors_can_loo
     assert {path.parent for path in (TESTS / "process").rglob("test_*.py")} <= listed
 
 
+def test_the_map_of_the_queues_names_each_of_their_modules():
+    folder = ROOT / "src/rafthttp/features/queues"
+    named = set(re.findall(r"`(\w+)`", (folder / "__init__.py").read_text("utf-8")))
+    assert named == {path.stem for path in folder.glob("[a-z]*.py")}
+
+
 def test_each_recipe_ends_with_the_command_for_its_tests():
     _, *recipes = (ROOT / "docs/internals/recipes.md").read_text("utf-8").split("\n## ")
     assert recipes

@@ -12,6 +12,7 @@ from rafthttp import StateMachine, command
 from rafthttp.features import FOLDERS
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.builtin.feature_state import FeatureState
+from rafthttp.state.since import SINCE
 
 SOURCE = ROOT / "src/rafthttp"
 GENERIC = [
@@ -102,7 +103,7 @@ def test_a_typed_property_excuses_nothing_else_in_its_file():
 def shared_names(machine):
     """Return what two unrelated base classes define. One would silently replace the other."""
     bases = [one for one in machine.__mro__ if issubclass(one, StateMachine)]
-    hooks = {*dir(FeatureState), *inspect.get_annotations(StateMachine)}
+    hooks = {*dir(FeatureState), *inspect.get_annotations(StateMachine), SINCE}
     names = {one: {*vars(one), *inspect.get_annotations(one)} - hooks for one in bases}
     return {
         name

@@ -5,11 +5,12 @@
     simulate_marks(4711)                                     # the seed chooses the steps
     simulate_marks(4711, [MarkedStep(("retype",), "rolling", "crash", flaw="raises")])
 
-The servers, the operator and the faults are those of `releases`. The application is another shop
-(`programs`), whose releases the operator deploys (`steps`, `run`). Clients write and read all the
-time, and send some calls only releases later (`shops`). Besides the random faults, some hit the
-trial, the activation or a pause (`strikes`). A trial runs in virtual time (`trials`), and the rest
-of the protocol is the product's. The `ledger` checks each command, activation and read.
+The servers (`hosts`), the operator and the faults are those of `releases`. The `application` is
+another shop, whose releases (`programs`) the operator deploys (`steps`, `run`). Clients write and
+read all the time, and send some calls only releases later (`shops`). Besides the random faults,
+some hit the trial, the activation or a pause (`strikes`). A trial runs in virtual time (`trials`),
+and the rest of the protocol is the product's. The `ledger` checks each command, activation and
+read.
 
 Some runs also split, convert and move the values of a pydantic model (`bookings`). Nodes and
 clients of every release send them, and repeat calls with keys (`guests`), while tasks wait

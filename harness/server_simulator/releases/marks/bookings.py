@@ -2,14 +2,12 @@
 
 from collections.abc import Callable
 from decimal import Decimal
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import pydantic
 
+from harness.server_simulator.releases.marks.programs import OnApplied, Program
 from rafthttp import Removed, Was, command
-
-if TYPE_CHECKING:
-    from harness.server_simulator.releases.marks.programs import OnApplied, Program
 
 REMIND: Final = "remind"
 """The name of the task that each booking has."""
@@ -38,14 +36,14 @@ def _join(first: str, last: str) -> str:
     return f"{first} {last}"
 
 
-def _fee_type(program: "Program") -> Any:
+def _fee_type(program: Program) -> Any:
     if program.marks("unit"):
         back = _to_cents if program.has_back("unit") else None
         return Annotated[Decimal, Was(int, convert=_to_euros, back=back)]
     return Decimal if program.has("unit") else int
 
 
-def _booking_class(program: "Program") -> Any:
+def _booking_class(program: Program) -> Any:
     join = _join if program.has_back("split") else None
 
     class Booking(pydantic.BaseModel):
@@ -68,7 +66,7 @@ def _booking_class(program: "Program") -> Any:
     return Booking
 
 
-def add_bookings(namespace: dict[str, Any], program: "Program", on_applied: "OnApplied") -> None:
+def add_bookings(namespace: dict[str, Any], program: Program, on_applied: OnApplied) -> None:
     """Add the fields and the commands to the body of a state machine's class."""
     booking_class = _booking_class(program)
     fee_type = _fee_type(program)
@@ -99,7 +97,7 @@ def booking_class_of(shop: Any) -> Any:
     return shop.book.__annotations__["booking"]
 
 
-def reminder_task(program: "Program", shop: Any, on_run: Callable[[Any, Any, str], None]) -> Any:
+def reminder_task(program: Program, shop: Any, on_run: Callable[[Any, Any, str], None]) -> Any:
     """Return the task. `on_run` gets its arguments, and the room in which it finds the guest."""
 
     async def remind(booking: booking_class_of(shop), fee: _fee_type(program)) -> None:

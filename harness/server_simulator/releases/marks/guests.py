@@ -15,21 +15,21 @@ import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from harness.invariants import InvariantError
+from harness.server_simulator.releases.marks.application import shop_class
 from harness.server_simulator.releases.marks.bookings import booking_class_of
+from harness.server_simulator.releases.marks.hosts import MarkedHost, MarkedHosts
 from harness.server_simulator.releases.marks.model import Request, parts_of
-from harness.server_simulator.releases.marks.programs import RESHAPING, Program, shop_class
+from harness.server_simulator.releases.marks.programs import RESHAPING, Program
+from harness.server_simulator.releases.marks.reminders import Reminders
 from rafthttp import Node, Outcome, RaftError
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.errors import RequestReusedError, ResultUnavailableError, VersionError
-
-if TYPE_CHECKING:
-    from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
 
 _CONCERNED_BY: Final = {"booking": RESHAPING, "payment": frozenset({"unit"})}
 _CLIENT_SECONDS: Final = 4.0
@@ -91,8 +91,9 @@ class _Attempt(NamedTuple):
 class Guests:
     """The callers in all processes. Any of them may repeat a call that has a key."""
 
-    def __init__(self, shops: MarkedShops) -> None:
+    def __init__(self, shops: MarkedHosts, reminders: Reminders) -> None:
         self._shops = shops
+        self._reminders = reminders
         self._rng = shops.rng
         self._ledger = shops.ledger
         self._repeatable: list[_Call] = []
@@ -104,7 +105,7 @@ class Guests:
             if self._rng.random() < _REMINDER_CHANCE:
                 request = self._next_request("reminder")
                 _, booking = _spell_call(caller, request, self._ledger.version)
-                await self._shops.reminders.enqueue(node, request, booking)
+                await self._reminders.enqueue(node, request, booking)
             await self._call(caller)
 
     async def use_client(self, host: MarkedHost) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from harness.server_simulator.releases.healing import KNOWN_SECONDS, give_state
-from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
+from harness.server_simulator.releases.marks.hosts import MarkedHost
+from harness.server_simulator.releases.marks.shops import MarkedShops
 from harness.servers.deployments import guard_of
 
 SOURCES_WERE_LATE: Final = "limit: the copies that have not skipped were late"

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from unittest import mock
 
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import cluster_state
 from harness.server_simulator.releases.marks.bookings import REMIND, delay_of, reminder_task
+from harness.server_simulator.releases.marks.hosts import MarkedHost, MarkedHosts
 from harness.server_simulator.releases.marks.model import Request, parts_of
 from harness.server_simulator.releases.marks.programs import RESHAPING, Program
 from rafthttp import Node, Outcome, RaftError
 from rafthttp.features.queues import runner
 from rafthttp.features.queues.consumer import QueueConsumer
-
-if TYPE_CHECKING:
-    from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
 
 _DRAIN_SECONDS: Final = 30.0
 _LEASE_SECONDS: Final = 2.0
@@ -31,7 +29,7 @@ def short_leases() -> AbstractContextManager[object]:
 class Reminders:
     """The tasks of a run. The command of a `booking` enqueues one, and a `reminder` is only one."""
 
-    def __init__(self, shops: MarkedShops) -> None:
+    def __init__(self, shops: MarkedHosts) -> None:
         self._shops = shops
         self._enqueued: set[int] = set()
         self._refused: set[int] = set()

@@ -14,10 +14,11 @@ from typing import Any, Final
 from harness.invariants import InvariantError
 from harness.runs.seeds import Report
 from harness.server_simulator.releases.healing import KNOWN_SECONDS, administer
+from harness.server_simulator.releases.marks.hosts import MarkedHost
 from harness.server_simulator.releases.marks.late_sources import repair_from_late_source
 from harness.server_simulator.releases.marks.programs import CONVERTED, MIGRATED, RESHAPING, Program
 from harness.server_simulator.releases.marks.reminders import short_leases
-from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
+from harness.server_simulator.releases.marks.shops import MarkedShops
 from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
 from harness.server_simulator.releases.marks.strikes import Strike
 from harness.server_simulator.releases.marks.trials import simulated_trials

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import tempfile
 from collections.abc import Awaitable, Callable
 from decimal import Decimal
 from functools import partial
@@ -13,22 +12,18 @@ from typing import Any, Final, NamedTuple
 
 from harness.invariants import InvariantError
 from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.releases.marks.application import shop_class
 from harness.server_simulator.releases.marks.guests import Guests
-from harness.server_simulator.releases.marks.ledger import MarksLedger
+from harness.server_simulator.releases.marks.hosts import SKIPPED, MarkedHost, MarkedHosts
 from harness.server_simulator.releases.marks.model import Request, values_in
-from harness.server_simulator.releases.marks.programs import TRIED, Program, shop_class
+from harness.server_simulator.releases.marks.programs import TRIED, Program
 from harness.server_simulator.releases.marks.reminders import Reminders
-from harness.server_simulator.releases.shops import ShopHost, Shops
 from rafthttp import Node, Outcome, PausedError, RaftError
 from rafthttp.member.own_files import HOLD_FILE
 from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import DeletedCommandError, VersionError
 from rafthttp.raft.offline.backup_file import read_backup
-from rafthttp.raft.raft import copy_control
 from rafthttp.state.encoding.schema import PassedTrial
-
-SKIPPED: Final = "a member that can apply its log"
-"""A copy that has skipped a deleted command is withheld with these words."""
 
 _KINDS: Final = ("order", "order", "coupon", "tip")
 _CUSTOMERS: Final = ("ann", "bob", "eve")
@@ -36,56 +31,8 @@ _DELAY_CHANCE: Final = 0.25
 """A call is encoded now, and sent later."""
 _LATE_CHANCE: Final = 0.2
 """A process sends one of the delayed calls."""
-_TAKE_SNAPSHOT: Final = "Start a release that has it, and take a snapshot"
 _TRIAL_SECONDS: Final = (0.02, 0.4)
 _SLOW_TRIAL_SECONDS: Final = (1.1, 1.5)
-
-
-class MarkedHost(ShopHost):
-    """A server with a data directory for its hold and its backups."""
-
-    release = Program()  # type: ignore[assignment] # the operator only passes it on
-    running_release = Program()
-    shop = None
-    ledger: MarksLedger
-
-    @property
-    def data_dir(self) -> Path:
-        """A real directory, which is removed after the run."""
-        path = Path(tempfile.gettempdir(), self.id)
-        path.mkdir(exist_ok=True)
-        return path
-
-    @property
-    def needs_snapshot(self) -> bool:
-        """Whether it has refused to start, as its data need something that its release deletes."""
-        index = max((snapshot.index for snapshot in self.disk.snapshots.list()), default=0)
-        version = self.ledger.version_at(index)
-        if version < self.release.clean_version:
-            return "the data are unchanged" in self.refusal or _TAKE_SNAPSHOT in self.refusal
-        is_deleting = "delete" in self.release.between(version, self.release.version)
-        return is_deleting and _TAKE_SNAPSHOT in self.refusal
-
-    @property
-    def has_skipped(self) -> bool:
-        """Whether it withholds its copy, because it has met a deleted command."""
-        return self.raft is not None and SKIPPED in (copy_control(self.raft).withheld or "")
-
-    def _on_refused(self, error: Exception) -> None:
-        self.refusal = str(error)
-        if not self.needs_snapshot:
-            super()._on_refused(error)
-
-    def restart_with(self, release: Program) -> None:
-        """Kill it, and start it with a release."""
-        self.crash()
-        self.release = release
-        self.start()
-
-    def wipe(self) -> None:
-        """See `Member`. The operator has copied the backups."""
-        super().wipe()
-        (self.data_dir / HOLD_FILE).unlink(missing_ok=True)
 
 
 class _DelayedCall(NamedTuple):
@@ -97,7 +44,7 @@ class _DelayedCall(NamedTuple):
     read_answer: Callable[[bytes], Any]
 
 
-class MarkedShops(Shops):
+class MarkedShops(MarkedHosts):
     """The servers. Each process writes and reads all the time, from its start on.
 
     Attributes:
@@ -105,32 +52,18 @@ class MarkedShops(Shops):
         may_lack_voters: whether a server may be joining.
         on_moment: gets each of `steps.MOMENTS`, inside the process that has reached it.
         backups: the files of all backups so far, by the log indexes at which they end.
-        started: the programs of all processes so far.
         reminders: checks the tasks.
     """
 
-    all: list[MarkedHost]  # type: ignore[assignment] # see `host_class`
-    host_class = MarkedHost
-    ledger: MarksLedger
-
     def __init__(self, loop: VirtualLoop, rng: random.Random, count: int, first: Program) -> None:
-        super().__init__(loop, rng, count)
-        self.ledger = MarksLedger(lambda: loop.now, self.seen)
-        for host in self.all:
-            host.ledger = self.ledger
-            host.release = first
+        super().__init__(loop, rng, count, first)
         self.is_slow = False
         self.may_lack_voters = True
         self.on_moment: Callable[[str], None] = lambda _: None
         self.backups: dict[int, bytes] = {}
         self._delayed: list[_DelayedCall] = []
-        self.started: list[Program] = []
         self.reminders = Reminders(self)
-        self._guests = Guests(self)
-
-    def next_number(self) -> int:
-        """Return the number of a new request."""
-        return next(self._numbers)
+        self._guests = Guests(self, self.reminders)
 
     # -- for the operator
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from harness.server_simulator.releases.marks.hosts import MarkedHost
 from harness.server_simulator.releases.marks.programs import Program
-from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
+from harness.server_simulator.releases.marks.shops import MarkedShops
 from rafthttp import Node, RaftError
 
 _DELAYS_SECONDS: Final = (0.0, 0.001, 0.005, 0.05, 0.3)

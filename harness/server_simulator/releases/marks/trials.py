@@ -16,10 +16,10 @@ from unittest import mock
 
 import msgspec
 
+from harness.server_simulator.releases.marks.application import shop_class
 from harness.server_simulator.releases.marks.bookings import REMIND, reminder_task
 from harness.server_simulator.releases.marks.ledger import Trial
 from harness.server_simulator.releases.marks.model import values_in
-from harness.server_simulator.releases.marks.programs import shop_class
 from harness.server_simulator.releases.marks.shops import MarkedShops
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues.arguments import TaskSignature

@@ -109,7 +109,8 @@ def test_a_task_that_fails_by_a_pause_runs_again_only_after_it(shops, runs, work
         assert len(runs) == 1
         await shops.on(0, end_pause)
         assert (await finish(shops)).failures == 0
-        assert (len(runs), await shops.total()) == (2, 900)
+        assert runs == [(CentShop, 900), (CentShop, 900)], "it has run twice"
+        assert await shops.total() == 900, "it has paid once"
 
     shops.loop.run(main())
 

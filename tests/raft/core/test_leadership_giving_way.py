@@ -5,8 +5,13 @@ import re
 import pytest
 
 from harness.cores.dialogue import Dialogue
+from rafthttp.raft.core.lease import lease_length_ns
+from rafthttp.raft.core.ready import CoreConfig
 
 LEASES = "cluster a b c lease=on fast_failover=off\nstart\ntimeout a\n"
+NO_ANSWER = ""
+CONFIG = CoreConfig(local_id="a")
+LEASE_MS = lease_length_ns(CONFIG.heartbeat_timeout_ns, CONFIG.election_timeout_ns) // 10**6
 
 
 def run(dialogue, commands):
@@ -17,7 +22,7 @@ def test_a_silent_leader_loses_its_lease_before_another_is_elected():
     dialogue = Dialogue()
     run(dialogue, LEASES + "settle\nsleep 200ms\nsettle\nfall-silent a 6s")
     assert "by lease" in run(dialogue, "read a 1")
-    assert run(dialogue, "sleep 900ms\nread a 2") == ""
+    assert run(dialogue, f"sleep {LEASE_MS}ms\nread a 2") == NO_ANSWER
     assert "a  follower, term 3" in run(dialogue, "sleep 100ms\nsettle\n" * 40)
 
 

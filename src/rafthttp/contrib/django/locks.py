@@ -13,7 +13,7 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -206,7 +206,7 @@ class CacheLock:
         held = _Acquisition(client.internals.get_background(), hold)
         try:
             with tracing.call_span("lock"):
-                is_taken = self._run(held.background, lambda _: held.take(timeout))
+                is_taken = self._run_until_outage(held.background, lambda _: held.take(timeout))
             if is_taken:
                 self._cluster.outage.has_answered = True
         except BaseException:  # after a signal's exception, it could be renewed for ever
@@ -274,18 +274,23 @@ class CacheLock:
             found = await sender.send(Look(self.name, 0, is_current=True), sender.timeout)
             return found is not None
 
-        return self._run(self._cluster.client.internals.get_background(), look)
+        return self._run_until_outage(self._cluster.client.internals.get_background(), look)
 
-    def _run(self, background: Background, work: Callable[[Sender], Awaitable[_T]]) -> _T:
+    def _run_until_outage(
+        self, background: Background, work: Callable[[Sender], Awaitable[_T]]
+    ) -> _T:
+        """Do some work on the client's thread, and raise as soon as an outage is known."""
         outage = self._cluster.outage
         outage.raise_if_known(FAIL_FAST)
         began = time.monotonic()
-        # A lock that is cut short is given back, so the error is as definite as that of a query.
-        return background.run(
-            lambda sender: outage.run_until_outage(
+
+        def watched_work(sender: Sender) -> Coroutine[Any, Any, _T]:
+            # A lock that is cut short is given back, so the error is as definite as a query's.
+            return outage.run_until_outage(
                 sender, partial(work, sender), FAIL_FAST, began=began, is_query=True
             )
-        )
+
+        return background.run(watched_work)
 
     def _held(self) -> _Acquisition:
         held: _Acquisition | None = getattr(self._local, "held", None)

@@ -104,9 +104,13 @@ class ClaimSender:
 
     def _fill(self) -> bool:
         """Add to what is left of the last batch. Return whether there is anything to send."""
-        batch, queue = [one for one in self._batch if _is_wanted(one)], self._queue
-        while queue and len(batch) < CHANGES_MAX:
-            if _is_wanted(change := queue.popleft()):
+        for change in self._batch:
+            _end_if_pointless(change)
+        batch = [change for change in self._batch if not change.answer.done()]
+        while self._queue and len(batch) < CHANGES_MAX:
+            change = self._queue.popleft()
+            _end_if_pointless(change)
+            if not change.answer.done():
                 batch.append(change)
         self._batch = batch
         return bool(batch)
@@ -175,12 +179,11 @@ def _fail(answer: asyncio.Future[Any], error: RaftError) -> None:
     answer.exception()  # its task may be cancelled in this event-loop iteration
 
 
-def _is_wanted(change: _PendingClaim) -> bool:
-    """Return whether to send a change. One that has nothing to do is ended."""
-    hold, answer = change.hold, change.answer
-    if not answer.done():
-        if change.is_release and not hold.asked:
-            answer.set_result(None)
-        elif not change.is_release and hold.is_given_back:
-            _fail(answer, ShutdownError("the request was given up"))
-    return not answer.done()
+def _end_if_pointless(change: _PendingClaim) -> None:
+    """Answer a change that has nothing to do any more, so that it is not sent."""
+    if change.answer.done():
+        return
+    if change.is_release and not change.hold.asked:
+        change.answer.set_result(None)
+    elif not change.is_release and change.hold.is_given_back:
+        _fail(change.answer, ShutdownError("the request was given up"))

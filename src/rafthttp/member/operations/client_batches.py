@@ -1,8 +1,8 @@
 """The steps of a client's call in a batch, and how a call leaves its batch.
 
 The ordinary calls of one turn of the event loop travel together (`read_batches.py`,
-`write_batches.py`). Each feature checks its versions and its clock for all of them. A lone call is
-a batch of one.
+`write_batches.py`). Each feature checks its versions and its clock for all of them. A call outside
+a batch takes a second way, `carry_out`, which must give the same result.
 
 A call waits once in its batch. If it needs another wait, or has failed, it goes on alone in the
 task of its stream, so it holds up no other.

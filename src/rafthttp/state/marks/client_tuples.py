@@ -23,26 +23,43 @@ def keep_removed_items(
         defaults: of the client's items with the mark, encoded.
     """
     kind: Any = table.classes.get(class_name)
+    # Of the items that the client has marked as removed, this program no longer has these.
     deleted = defaults.keys() & table.unknown_fields.get(kind, {}).keys()
     if not deleted:
         return
-    by_position = {item_names.index(name): _load_default(table, defaults[name]) for name in deleted}
+    defaults_by_position = {
+        item_names.index(name): _load_default(table, defaults[name]) for name in deleted
+    }
+    _keep_positions(table, kind, item_names, deleted)
+    _fill_with_defaults(table, class_name, item_names, defaults_by_position)
+
+
+def _keep_positions(table: ClassTable, kind: Any, item_names: list[str], deleted: set[str]) -> None:
+    """Keep each of the client's items at its position. Items that it lacks come after them."""
     added = [name for name in kind._fields if name in table.new_parts.get(kind, ())]
-    table.present_names[kind] = table.present_names.get(kind, {}) | dict.fromkeys(deleted)
+    without_present_name = dict.fromkeys(deleted)
+    table.present_names[kind] = table.present_names.get(kind, {}) | without_present_name
     table.place_items(kind, table.stored_items.get(kind, [*item_names, *added]))
+
+
+def _fill_with_defaults(
+    table: ClassTable, class_name: str, item_names: list[str], defaults: Mapping[int, Any]
+) -> None:
+    """Write the defaults at their positions, and refuse to read another value there."""
+    kind = table.classes[class_name]
     row = table.rows[kind]
     assert isinstance(row, Value), "a named tuple is no container"
 
     def parts(value: Any) -> Sequence[Any]:
-        return [by_position.get(at, item) for at, item in enumerate(row.parts(value))]
+        return [defaults.get(position, item) for position, item in enumerate(row.parts(value))]
 
     def build(*items: Any) -> Any:
-        for position, default in by_position.items():
+        for position, default in defaults.items():
             if items[position] != default:
                 raise TypeError(f"a release has removed {kind.__name__}.{item_names[position]}")
         return row.build(*items)
 
-    table.rows[kind] = Value(class_name, parts, build, False)
+    table.rows[kind] = Value(class_name, parts, build, is_leaf=False)
 
 
 def _load_default(table: ClassTable, data: bytes) -> Any:

@@ -48,12 +48,16 @@ class LateValues:
         if not issubclass(kind, tuple):
             return not self._moved[kind].isdisjoint(tree)
         owner = self._table.names[kind]
-        items = dict(zip(self._active.classes[owner].values, tree["v"], strict=False))
+        stored_values = tree["v"]  # an earlier writer may have fewer than the active class
+        items = dict(zip(self._active.classes[owner].values, stored_values, strict=False))
         added_with = self._active.added_with.get(owner, {})
-        return any(  # a later writer puts None there, and has the items that were added
-            items[name] is not None or any(heir not in items for heir in added_with.get(name, ()))
-            for name in self._moved[kind] & items.keys()
-        )
+        for name in self._moved[kind] & items.keys():
+            # A writer after the move puts None in its place, and has the items added with it.
+            has_old_value = items[name] is not None
+            lacks_added_item = any(added not in items for added in added_with.get(name, ()))
+            if has_old_value or lacks_added_item:
+                return True
+        return False
 
     def restore_keys(self, roots: Roots) -> bool:
         """Do the same as `StoredKeys.restore`, and return whether a key has moved."""

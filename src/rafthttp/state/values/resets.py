@@ -100,7 +100,12 @@ class _ReplacementSearch:
         count = 0
         while count < len(self._found):  # with shared objects and cycles, one pass is not enough
             count = len(self._found)
-            self._groups = [group for group in reversed(self._groups) if self._add_holders(*group)]
+            open_groups = []
+            for objects, inner in reversed(self._groups):
+                self._add_holders(objects, inner)
+                if not self._found.issuperset(map(id, objects)):
+                    open_groups.append((objects, inner))
+            self._groups = open_groups
         return self._found
 
     def _is_opened(self, kind: type) -> bool:
@@ -182,17 +187,16 @@ class _ReplacementSearch:
             return map(bool, column)
         return repeat(True)
 
-    def _add_holders(self, objects: list[Any], inner: list[Any]) -> bool:
-        """Add those objects that hold one that was found, and return whether others are left."""
+    def _add_holders(self, objects: list[Any], inner: list[Any]) -> None:
+        """Add those objects that hold a value that was found. `inner` has the values of all."""
         found = self._found
         if found.isdisjoint(map(id, inner)):
-            return True
-        for one in objects:
-            if id(one) not in found and (
-                len(objects) == 1 or not found.isdisjoint(map(id, self._values_in([one])))
-            ):
-                found.add(id(one))
-        return not found.issuperset(map(id, objects))
+            return
+        for holder in objects:
+            if id(holder) in found:
+                continue
+            if len(objects) == 1 or not found.isdisjoint(map(id, self._values_in([holder]))):
+                found.add(id(holder))
 
 
 class _RemovalSearch(_ReplacementSearch):

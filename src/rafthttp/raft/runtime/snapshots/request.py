@@ -95,31 +95,36 @@ class RequestedSnapshots:
 
         It takes its own after `snapshot_threshold` entries, and keeps `trailing_logs` before that.
         """
-        config, core, applied = (
-            self._snapshots.config,
-            self._owner.core,
-            self._owner.applier.applied,
-        )
         if self._task is not None:
-            if self._acknowledged_in not in (None, core.term):
-                self._task.cancel()  # it may be a lost backup, whose index the log never reaches
+            self._cancel_install_of_earlier_term(self._task)
             return
+        config = self._snapshots.config
+        applied = self._owner.applier.applied
         length = applied - self._snapshots.last_index
         if (
             length < 2 * config.snapshot_threshold + config.trailing_logs
             or applied < self._ask_from
         ):
             return
-        if core.state is State.LEADER:
+        if self._owner.core.state is State.LEADER:
             _log.warning(
                 "This server leads, and its state machine takes no snapshots. Its log grows until"
                 " another server leads."
             )
             return
         _log.info("Asking the leader for a snapshot, to shorten the log up to index %d.", applied)
-        self._ask_from, self._wanted = applied + length, True
+        self._ask_from = applied + length
+        self._wanted = True
         self._refuses_until = math.inf
         self._has_asked = True
+
+    def _cancel_install_of_earlier_term(self, install: asyncio.Task[None]) -> None:
+        """Give up a snapshot that was acknowledged in an earlier term, and waits for its entries.
+
+        It may be a lost backup, whose index the log never reaches.
+        """
+        if self._acknowledged_in not in (None, self._owner.core.term):
+            install.cancel()
 
     def refuses(self, request: AppendEntriesRequest, header: RPCHeader, rpc: InboundRpc) -> bool:
         """Refuse a request with entries, if a snapshot is to come before it."""

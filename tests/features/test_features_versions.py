@@ -22,7 +22,7 @@ from rafthttp.features.queues.operations import Put, PutBatch, PutRevocable, Put
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.since import SINCE, Since, since, version_of
+from rafthttp.state.since import SINCE, Since, newest_version, since, version_of
 
 MODULES = log_parts.list_operation_modules()
 RELEASED = max(STATE_VERSIONS.values())
@@ -58,6 +58,13 @@ async def test_no_operation_is_written_before_its_version(feature, monkeypatch):
                 patch.setattr(ClusterClient, "has_version", lambda _, one, first=first: one < first)
                 with pytest.raises(VersionError, match="not all members know"):
                     await answer(kind(*[None] * len(kind.__struct_fields__)), 30, None, "")
+
+
+def test_an_operation_without_any_mark_fails_no_import_and_so_gets_named():
+    class Unmarked:
+        pass
+
+    assert newest_version([Unmarked, Revive]) == version_of(Revive)
 
 
 def test_an_operation_needs_the_versions_of_those_in_it():

@@ -5,7 +5,7 @@ docs/internals/recipes.md has the steps. A test compares these versions with wha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 SINCE: Final = "_raft_since"
@@ -40,3 +40,8 @@ def version_of(operation: object) -> int:
     """Return the version that must be active for an operation, or for those of a class."""
     mark: Since = getattr(operation, SINCE)
     return mark.version
+
+
+def newest_version(kinds: Iterable[type]) -> int:
+    """Return the highest version of these classes. A test names any that has no mark."""
+    return max(version_of(kind) for kind in kinds if hasattr(kind, SINCE))

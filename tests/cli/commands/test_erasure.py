@@ -164,6 +164,13 @@ def test_another_server_at_the_address_of_a_member_erases_nothing(cluster, run, 
     assert cluster.erased == ["n2", "n1"]
 
 
+@pytest.mark.parametrize("name", ["n1", "n3"])
+def test_a_member_that_knows_no_cluster_id_yet_counts_as_ours(cluster, run, name):
+    cluster.cluster_ids[name] = None
+    run("--erase", "--all", code=0)
+    assert cluster.erased == ["n2", "n1", "n3"]
+
+
 def test_a_server_that_knows_no_members_is_asked_itself(cluster, run):
     cluster.members = {}
     cluster.events["n1"] = [ClientResponse(503, Headers(()), b"n1 has erased nothing")]

@@ -358,3 +358,14 @@ def test_the_random_schedules_find_a_lock_without_a_margin(
 ) -> None:
     monkeypatch.setattr(leases, "RELIED_ON", 1.0)
     assert find_failure(range(69, 109), Faults()) is not None
+
+
+def test_a_late_answer_does_not_undo_a_later_and_shorter_ttl():
+    own = LockLeases()
+    lease = own.add("stock", "request", 10, 0, (1, True))
+    earlier = own.begin_ttl_change(lease, 100, now=1)
+    own.begin_ttl_change(lease, 2, now=1)
+    own.end_ttl_change(lease, 100, earlier)
+    own.confirm([lease], [lease.fence], sent=1, now=1.5)
+    assert lease.is_held(2)
+    assert not lease.is_held(3), "the cluster may give the lock to another process by then"

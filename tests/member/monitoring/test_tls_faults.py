@@ -122,3 +122,9 @@ def test_a_member_that_reaches_nobody_blames_only_itself_and_promises_nothing(
     assert overview.headline == "a is not healthy"
     assert overview.servers[1].reason == "a cannot connect to it, so ask another member"
     assert names(overview, lambda server: server.may_stop) == ""
+
+
+def test_a_member_that_lacks_the_authority_of_only_half_of_all_is_not_outvoted(refusing_sides):
+    kinds = {"a": "lacks new", "b": "lacks new", "c": "new", "d": "new"}
+    overview = judge(refusing_sides, kinds, silent="cd")
+    assert names(overview, lambda server: not server.can_connect) == "cd"

@@ -46,7 +46,7 @@ from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.features.requests import Use
 from rafthttp.raft.errors import EntryTooLargeError, OverloadedError
 from rafthttp.state.expiring import TTL_SECONDS_MAX
-from rafthttp.state.since import since, version_of
+from rafthttp.state.since import newest_version, since
 
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
 _BODY_BYTES_MAX: Final = 4096
@@ -314,7 +314,7 @@ Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce |
 Query: TypeAlias = Get | Fetch | Scan | Peek | Census
 Operation: TypeAlias = Query | Change
 
-ALL_SINCE: Final[int] = max(map(version_of, get_args(Operation)))
+ALL_SINCE: Final[int] = newest_version(get_args(Operation))
 """From this version of `ClusterState` on, members know every operation."""
 
 

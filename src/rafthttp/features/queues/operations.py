@@ -20,7 +20,7 @@ from rafthttp.features.requests import FeatureCall, Use
 from rafthttp.state.builtin.versions import TASK_VERSIONS_SINCE
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 from rafthttp.state.sessions.envelope import SessionRequest
-from rafthttp.state.since import since, version_of
+from rafthttp.state.since import newest_version, since, version_of
 
 LISTED_MAX: Final = 1000
 """An answer for operators lists at most this many queues or messages."""
@@ -430,7 +430,7 @@ Operation: TypeAlias = (
     Change | Timely | Join | Work | Update | Receive | ReceiveTraced | Listen | Count | Find | Peek
 )
 
-ALL_SINCE: Final[int] = max(TASK_VERSIONS_SINCE, *map(version_of, get_args(Operation)))
+ALL_SINCE: Final[int] = max(TASK_VERSIONS_SINCE, newest_version(get_args(Operation)))
 """From this version of `ClusterState` on, members know every operation and form of a body."""
 
 

@@ -85,11 +85,11 @@ class Cache(BaseCache):
             `manage.py check` raises it, too.
     """
 
-    @hides_variables
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
         follow_overrides(cls, Cache)
 
+    @hides_variables
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
         try:

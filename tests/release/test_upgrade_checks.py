@@ -27,6 +27,7 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
 
         cluster.start(today, old)
         cluster.wait_for_upgrade()
+        cluster.write(1)  # else 0.3 has all entries, and may be ready just before it stops
         cluster.check_refusal(release, old)
         cluster.start(today, old)
         cluster.write(3)

@@ -4,7 +4,6 @@ import pickle
 import sys
 
 import pytest
-import redis.exceptions
 
 from harness.processes.program import Program
 from rafthttp import RaftHttpError
@@ -21,7 +20,10 @@ def run(*lines):
     Program.check_output([sys.executable, "-c", program])
 
 
+@pytest.mark.slow
 def test_the_errors_have_the_classes_and_attributes_of_both_libraries():
+    import redis.exceptions
+
     error = pickle.loads(pickle.dumps(LockNotOwnedError("late", lock_name="import")))
     assert type(error) is LockNotOwnedError
     for kind in (LockError, RaftHttpError, ValueError, redis.exceptions.LockNotOwnedError):

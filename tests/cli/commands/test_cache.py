@@ -15,7 +15,6 @@ from django.conf import UserSettingsHolder, global_settings, settings
 from django.contrib.sessions.backends import cache as session_engine
 from flask import Flask, session
 from flask_caching import Cache as FlaskCache
-from flask_session import Session
 
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import FIRST_WITH_CONVERTERS, build
@@ -485,6 +484,8 @@ def test_a_lock_of_django_is_listed_and_released_by_its_name(site, capsysbinary,
 @pytest.mark.parametrize("prefix", ["session:", "shop_", "shop:1:", ""])
 @pytest.mark.parametrize("is_signed", [False, True])
 def test_a_cookie_of_flask_ends_only_its_own_session(site, namespace, prefix, is_signed):
+    from flask_session import Session
+
     app = Flask("shop")
     app.secret_key = "k" * 32
     app.config.update(

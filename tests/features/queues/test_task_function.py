@@ -42,11 +42,18 @@ async def test_a_task_passes_for_its_function():
     assert await mock.create_autospec(receipt, return_value=2)(1) == 2
 
 
+def test_a_function_that_is_declared_after_its_definition_is_returned_itself():
+    assert Node(StateMachine).task(remind) is remind
+    assert Node(StateMachine).task(attempts=2)(remind) is remind
+
+
 def test_a_task_is_copied_compared_and_bound_like_its_function():
-    reminder = Node(StateMachine).task(remind)
-    assert {remind: 1}[reminder] == 1
+    def local(seat: str) -> str:
+        return seat
+
+    reminder = Node(StateMachine).task(local)
+    assert {local: 1}[reminder] == 1
     assert pickle.loads(pickle.dumps(receipt)) is receipt
-    assert pickle.loads(pickle.dumps(reminder)) is remind
     assert copy.copy(receipt) is copy.deepcopy(receipt) is receipt
     seat = type("Seat", (), {"remind": reminder})()
     assert seat.remind() is seat

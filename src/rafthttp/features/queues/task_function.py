@@ -42,8 +42,20 @@ _ADVICE: Final = {
 
 
 def with_advice(function: Any) -> Any:
-    """Return a `TaskFunction` for a plain function, and any other callable as it is."""
-    return TaskFunction(function) if type(function) is FunctionType else function
+    """Return a `TaskFunction` for a plain function below a decorator, and anything else as it is.
+
+    If the module already has the function under its name, a program may compare the two.
+    """
+    if type(function) is not FunctionType or _find_by_name(function) is function:
+        return function
+    return TaskFunction(function)
+
+
+def _find_by_name(function: FunctionType) -> object:
+    found: object = sys.modules.get(function.__module__)
+    for name in function.__qualname__.split("."):
+        found = getattr(found, name, None)
+    return found
 
 
 def _function_of(task: TaskFunction) -> Any:
@@ -94,9 +106,6 @@ class TaskFunction:
 
     def __reduce_ex__(self, protocol: object) -> Any:
         function = _function_of(self)
-        found: object = sys.modules.get(function.__module__)
-        for name in function.__qualname__.split("."):
-            found = getattr(found, name, None)
-        if found is self:
+        if _find_by_name(function) is self:
             return function.__qualname__
         return copy.copy, (function,)  # the copy of a function is that function

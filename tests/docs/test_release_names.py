@@ -37,8 +37,9 @@ def test_elsewhere_only_the_table_of_releases_names_their_commits():
 
 
 def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
-    sections = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
-    assert sections == [VERSION, *reversed(NUMBERS.values())]
+    text = (ROOT / "CHANGELOG.md").read_text("utf-8")
+    this_version = VERSION if " (unreleased)\n" in text else VERSION.removesuffix(".0")
+    assert re.findall(r"(?m)^## (\S+)", text) == [this_version, *reversed(NUMBERS.values())]
 
 
 def test_each_version_but_the_first_has_a_summary_and_then_what_to_do_before_an_upgrade():

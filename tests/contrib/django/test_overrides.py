@@ -1,4 +1,4 @@
-"""A subclass that overrides the plain calls also gets the async ones, and `get_or_set`."""
+"""A subclass keeps the calls that it has written, and is told which others bypass them."""
 
 import asyncio
 
@@ -8,40 +8,50 @@ from django.conf import UserSettingsHolder, global_settings, settings
 from rafthttp.contrib.django import MemoryCache
 
 
-class TenantMixin:
-    tenant = "ann"
-
+class PlainTenantCache(MemoryCache):
     def get(self, key, *args, **kwargs):
-        return super().get(f"{self.tenant}/{key}", *args, **kwargs)
+        return super().get(f"ann/{key}", *args, **kwargs)
 
-    def add(self, key, *args, **kwargs):
-        return super().add(f"{self.tenant}/{key}", *args, **kwargs)
-
-    def delete(self, key, version=None):
-        return super().delete(f"{self.tenant}/{key}", version)
+    def set(self, key, *args, **kwargs):
+        return super().set(f"ann/{key}", *args, **kwargs)
 
 
-class TenantCache(TenantMixin, MemoryCache):
-    pass
+class TenantCache(PlainTenantCache):
+    async def aget(self, key, *args, **kwargs):
+        return await super().aget(f"ann/{key}", *args, **kwargs)
+
+    async def aset(self, key, *args, **kwargs):
+        return await super().aset(f"ann/{key}", *args, **kwargs)
+
+    def get_or_set(self, key, *args, **kwargs):
+        return super().get_or_set(f"ann/{key}", *args, **kwargs)
+
+    async def aget_or_set(self, key, *args, **kwargs):
+        return await super().aget_or_set(f"ann/{key}", *args, **kwargs)
 
 
-@pytest.fixture
-def cache(own_adapters):
+@pytest.fixture(autouse=True)
+def _settings(own_adapters):
     before = settings._wrapped
     settings._wrapped = UserSettingsHolder(global_settings)
     settings.SECRET_KEY = "first"
-    yield TenantCache("", {})
+    yield
     settings._wrapped = before
 
 
-def test_tenants_share_no_key_through_any_form_of_a_call(cache):
-    assert cache.get_or_set("menu", "soup") == "soup"
-    cache.tenant = "bob"
-    assert asyncio.run(cache.aget("menu")) is None
-    assert asyncio.run(cache.aget_or_set("menu", "stew")) == "stew"
-    assert asyncio.run(cache.adelete("menu"))
+def test_a_subclass_that_overrides_all_forms_changes_each_key_once(caplog):
+    cache = TenantCache("", {})
+    asyncio.run(cache.aset("menu", "soup"))
+    assert cache.get("menu") == asyncio.run(cache.aget("menu")) == "soup"
+    assert cache.get_or_set("menu", "stew") == "soup"
+    assert asyncio.run(cache.aget_or_set("menu", "stew")) == "soup"
     assert cache.keys("*") == ["ann/menu"]
+    assert not caplog.messages
 
 
-def test_a_call_without_an_override_keeps_its_own_form():
-    assert TenantCache.aincr is MemoryCache.aincr
+def test_a_subclass_with_only_the_plain_forms_gets_one_warning_that_names_the_others(caplog):
+    PlainTenantCache("", {})
+    PlainTenantCache("", {})  # Django creates a cache for each thread
+    (warning,) = caplog.messages
+    assert "PlainTenantCache" in warning
+    assert ": aget, aget_or_set, aset, get_or_set. " in warning

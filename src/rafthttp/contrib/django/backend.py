@@ -19,7 +19,7 @@ from rafthttp.contrib.django.calls import CachePlans
 from rafthttp.contrib.django.extras import NEED_REDIS
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
-from rafthttp.contrib.django.overrides import follow_overrides
+from rafthttp.contrib.django.overrides import warn_of_bypassed_overrides
 from rafthttp.contrib.options import read_settings, warn_of_ignored_options
 from rafthttp.contrib.plans import (
     Plan,
@@ -85,10 +85,6 @@ class Cache(BaseCache):
             `manage.py check` raises it, too.
     """
 
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
-        follow_overrides(cls, Cache)
-
     @hides_variables
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
@@ -117,6 +113,7 @@ class Cache(BaseCache):
         )
         _warn_of_shared_keys()
         _warn_of_django_redis_settings()
+        warn_of_bypassed_overrides(type(self), Cache)
         if isinstance(location, str):
             _warn_of_cut_url(location)
         respell_for_sentry(settings, location)

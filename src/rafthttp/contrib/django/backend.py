@@ -113,7 +113,8 @@ class Cache(BaseCache):
         )
         _warn_of_shared_keys()
         _warn_of_django_redis_settings()
-        warn_of_bypassed_overrides(type(self), Cache)
+        subclass: type = type(self)
+        warn_of_bypassed_overrides(subclass, Cache)
         if isinstance(location, str):
             _warn_of_cut_url(location)
         respell_for_sentry(settings, location)

@@ -16,6 +16,7 @@ import asyncio
 import functools
 import gc
 import inspect
+import logging
 import os
 import signal
 import sys
@@ -233,6 +234,15 @@ def own_adapters(monkeypatch):
     for client in (*created, in_memory.blocking, in_memory.on_loop):
         client.internals.close()
     end_unasked_members()
+
+
+@pytest.fixture(autouse=True)
+def _same_log_level():
+    """Keep a command that sets the level, as `serve` does, from filling a later test's `caplog`."""
+    logger = logging.getLogger("rafthttp")
+    level = logger.level
+    yield
+    logger.setLevel(level)
 
 
 @pytest.fixture(autouse=True)

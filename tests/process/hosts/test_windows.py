@@ -47,8 +47,14 @@ loop.run_until_complete(main())
 LIBRARIES = "import celery.beat, celery.concurrency.prefork, celery.worker.consumer, flask, limits"
 
 ADAPTERS = """
-import importlib, pkgutil
+import importlib, mmap, pkgutil
 import rafthttp.contrib
+
+class NamedMapping(mmap.mmap):
+    def __new__(cls, *args, tagname=None):  # only Windows has that argument
+        return super().__new__(cls, *args)
+
+mmap.mmap = NamedMapping
 
 for module in pkgutil.walk_packages(rafthttp.contrib.__path__, "rafthttp.contrib."):
     if not module.name.endswith(".database_scheduler"):  # it needs a site of Django

@@ -25,7 +25,10 @@ def test_400_greenlets_read_at_the_rate_of_their_link_and_keep_a_lock(tmp_path):
         assert few.has_kept_lock
 
         assert many.reads_a_second >= 0.7 * few.reads_a_second
-        assert set(many.failures) <= {"OverloadedError"}, many.example_errors
+        assert set(many.failures) <= {"OverloadedError", "TimedOutError"}, many.example_errors
+        # Nearly all are refused early. A read that is sent in its last second may miss its timeout.
+        timeouts = many.failures.get("TimedOutError", 0)
+        assert timeouts <= 0.05 * sum(many.failures.values()), many.example_errors
         # A connection of its own for each greenlet would be enough.
         assert many.new_connections <= 400
         assert many.has_kept_lock

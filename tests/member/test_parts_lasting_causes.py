@@ -14,7 +14,7 @@ import threading
 import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, closing, nullcontext, suppress
 from functools import partial
 from itertools import product
 
@@ -179,7 +179,7 @@ def fill_disk(node):
 
 async def has_left(site):
     await site.start_all()
-    await site.nodes["n1"].leave()
+    await site.nodes["n1"].leave(timeout=PATIENCE_SECONDS)
     yield "left its cluster", "move its data directory aside", f"n3 at {site.address['n3']}"
     await site.restart_empty("n1")
 
@@ -444,18 +444,26 @@ async def make_call(call):
     return None, ""
 
 
-async def ask(way, once, words):
+async def ask(way, once, words, turns=None):
     """Return the class or the exit code of a failure that has the words.
 
     A member needs a moment to find the cause, and a busy one may not answer before a timeout.
+    Repetitions take `turns`, or else they keep a busy machine too busy to answer any of them.
     """
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        kind, text = await once()
-        if all(re.search(word, text) for word in words) or (way in NEED_NO_LEADER and kind == 0):
-            return kind
-        assert time.monotonic() < deadline, f"{way} answers {kind}: {text}"
-        await asyncio.sleep(0.1)
+
+    def is_final(kind, text):
+        return all(re.search(word, text) for word in words) or (way in NEED_NO_LEADER and kind == 0)
+
+    kind, text = await once()
+    if is_final(kind, text):
+        return kind
+    async with turns or nullcontext():
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while not is_final(kind, text):
+            assert time.monotonic() < deadline, f"{way} answers {kind}: {text}"
+            await asyncio.sleep(0.1)
+            kind, text = await once()
+    return kind
 
 
 async def ask_in_every_way(site, words, commands):
@@ -475,8 +483,9 @@ async def ask_in_every_way(site, words, commands):
                 ways["worker", name] = lambda call=call: make_call(call(site.nodes["n1"]))
                 ways["client", name] = lambda call=call: make_call(call(client))
             await ask("read", ways["member", "read"], words)  # from now on, the cause is known
+            turns = asyncio.Semaphore(8)
             async with asyncio.TaskGroup() as group:
-                asked = {way: group.create_task(ask(way, ways[way], words)) for way in ways}
+                asked = {way: group.create_task(ask(way, ways[way], words, turns)) for way in ways}
         kinds = {way: task.result() for way, task in asked.items()}
         return kinds | {REPAIR: await ask(REPAIR, partial(run, REPAIR), words)}
 

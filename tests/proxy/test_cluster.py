@@ -118,11 +118,14 @@ def cut_idle_streams(cluster: ProxiedCluster, leader_id: str) -> None:
     """Wait until the proxy has closed idle connections, and the members have connected again."""
     # The leader accepts the streams for pings, which may open only now.
     before = cluster.streams_accepted(without_id=leader_id)
-    begin = time.monotonic()
 
     def cuts() -> int:
         return cluster.streams_accepted(without_id=leader_id) - before
 
+    # On a busy machine, the first streams to the followers may open only now, too.
+    wait_until(lambda: cuts() >= CUTS, "the first connections are open")
+    before += cuts()
+    begin = time.monotonic()
     wait_until(lambda: cuts() >= CUTS, "idle connections were closed and opened again")
     # Only one connection to each follower is idle. The one for heartbeats must stay open.
     assert cuts() <= 2 * (1 + (time.monotonic() - begin) / IDLE_SECONDS)

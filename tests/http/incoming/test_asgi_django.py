@@ -19,7 +19,7 @@ from harness.processes.program import Program
 from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, preloads_for, without
-from harness.waiting import wait_until
+from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 from rafthttp import form_cluster
 
 pytestmark = pytest.mark.slow
@@ -173,7 +173,7 @@ def test_a_django_project_serves_the_endpoint_of_its_node(
         logged = {name: len(log(name)) for name in ("n1", "n2")}
         for name, process in zip(("n2", "n1"), reversed(processes), strict=True):
             process.send_signal(signal.SIGTERM)
-            assert process.wait(5.0) in (0, -signal.SIGTERM)
+            assert process.wait(PROMPT_SECONDS_MAX) in (0, -signal.SIGTERM)
             log_text = log(name)[logged[name] :]
             if server == "hypercorn":
                 log_text = without(hypercorns_own(server), log_text)

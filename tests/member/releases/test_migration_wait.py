@@ -9,7 +9,7 @@ from harness.pages import block
 from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, ReplicaFailedError, StateMachine, Was, command, migration
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.node.member_process import feed
@@ -136,7 +136,8 @@ async def test_wait_does_not_wait_with_a_wrong_secret(tmp_path, run):
 async def test_a_start_warns_of_a_migration_that_was_edited_after_it_ran(tmp_path, caplog):
     for machine in (Guests, Faulty, Corrected):
         assert "was edited" not in caplog.text
-        async with Node(machine, data_dir=tmp_path) as node:
+        # The call waits for the trial, which starts a process.
+        async with Node(machine, data_dir=tmp_path, timeout=TIMEOUT_SECONDS) as node:
             await node.call(Guests.add, "Ann Lee")
     assert "keep_last_names() was edited after it ran" in caplog.text
 

@@ -8,8 +8,9 @@ import sqlite3
 import struct
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from textwrap import dedent
 from zlib import crc32
@@ -203,33 +204,32 @@ def as_nobody(action: Callable[[], object]) -> None:
         os.seteuid(0)
 
 
-def open_up(path: Path) -> None:
-    """Let every user reach `path`."""
-    for directory in (path, *path.parents):
-        if directory.stat().st_uid == os.geteuid() and directory != Path("/"):
-            directory.chmod(0o755)
+@pytest.fixture
+def public() -> Iterator[Path]:
+    """A directory that every user can reach. `tmp_path` is closed to other users."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
 
 
-def test_a_directory_that_is_not_writable_is_refused(tmp_path: Path) -> None:
-    open_up(tmp_path)
-    tmp_path.chmod(0o555)
+def test_a_directory_that_is_not_writable_is_refused(public: Path) -> None:
+    public.chmod(0o555)
     texts: list[str] = []
-    as_nobody(lambda: texts.append(refusal(tmp_path)))
-    as_nobody(lambda: texts.append(refusal(tmp_path / "below")))
-    tmp_path.chmod(0o755)
-    assert [text.split(str(tmp_path))[1] for text in texts] == [
+    as_nobody(lambda: texts.append(refusal(public)))
+    as_nobody(lambda: texts.append(refusal(public / "below")))
+    assert [text.split(str(public))[1] for text in texts] == [
         " is not writable: Permission denied",
         "/below cannot be created: Permission denied",
     ]
 
 
-def test_a_read_only_database_is_refused(made: Path) -> None:
-    open_up(made)
-    for path in (made, made / "lock"):
+def test_a_read_only_database_is_refused(made: Path, public: Path) -> None:
+    directory = shutil.copytree(made, public / "data")
+    for path in (directory, directory / "lock"):
         path.chmod(0o777)
-    (made / DATABASE_FILE).chmod(0o444)
+    (directory / DATABASE_FILE).chmod(0o444)
     texts: list[str] = []
-    as_nobody(lambda: texts.append(refusal(made)))
+    as_nobody(lambda: texts.append(refusal(directory)))
     assert texts[0].endswith("cannot be used: raft.db: Permission denied")
 
 

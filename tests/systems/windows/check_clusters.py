@@ -13,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from harness.servers.ports import free_ports
 from harness.systems.windows import free_address, request
 from harness.waiting import until, wait_until
 from rafthttp import ConfigError
@@ -124,18 +125,6 @@ def free_port():
     return free_address().partition(":")[2]
 
 
-def three_free_ports():
-    """Return the first of them. They lie below the ports that the system gives to clients."""
-    for first in range(21000, 22000, 3):
-        try:
-            for port in range(first, first + 3):
-                socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            continue
-        return first
-    raise AssertionError("no three ports are free")
-
-
 def press(dev, keys):
     dev.process.stdin.buffer.write(keys + b"\n")
     dev.process.stdin.flush()
@@ -151,7 +140,7 @@ def have_ended(processes):
 
 
 def test_dev_answers_the_requests_of_the_readme_and_obeys_its_keys(laptop):
-    port = three_free_ports()
+    port = free_ports(3)[0]
     first, second, third = (f"http://127.0.0.1:{port + number}" for number in range(3))
     dev = laptop.start("dev_with_keys.py", "dev", "seats:app", "--port", port)
     dev.wait_for("stop all")

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from socket import socket
 from typing import Any, Generic, Self, TypeVar
@@ -11,8 +12,9 @@ from typing import Any, Generic, Self, TypeVar
 from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import FSM, BytesSnapshot, Config, Log, Node, StateMachine, form_cluster
+from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError
 
 _S = TypeVar("_S", bound=StateMachine)
 
@@ -107,8 +109,19 @@ class TypedNodes(Generic[_S]):
     @property
     def leader(self) -> int:
         """Number of the node that leads."""
-        return next(
-            number
-            for number, node in self.running.items()
-            if node.leader is not None and node.leader.id == node.id
-        )
+        return next(number for number, node in self.running.items() if _leads(node))
+
+    async def let_lead(self, number: int) -> None:
+        """Make a node the leader. A transfer that fails, as on a busy machine, is repeated."""
+        wanted = self.running[number]
+        others = [node for node in self.running.values() if node is not wanted]
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while not _leads(wanted):
+                for leader in filter(_leads, others):
+                    with suppress(LeadershipTransferError, NotLeaderError):
+                        await leader.leadership_transfer(wanted.id)
+                await asyncio.sleep(0.01)
+
+
+def _leads(node: Node[Any]) -> bool:
+    return node.leader is not None and node.leader.id == node.id

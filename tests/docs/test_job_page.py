@@ -3,7 +3,6 @@
 import ast
 import asyncio
 import re
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from zoneinfo import ZoneInfo
@@ -12,10 +11,9 @@ import pytest
 
 from harness.pages import ROOT, block, run_python
 from harness.servers.typed_nodes import Empty, TypedNodes
-from harness.waiting import TIMEOUT_SECONDS, until
+from harness.waiting import until
 from rafthttp import Lock, Node
 from rafthttp.features.jobs import schedules
-from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError
 
 PAGE = "docs/how-to/building/run-a-job.md"
 REFERENCE = "docs/reference/locks-and-jobs.md"
@@ -74,17 +72,6 @@ async def test_the_poller_runs_without_a_schedule_and_is_cancelled_at_a_stop():
     assert events == ["began", "cleaned up"]
 
 
-async def change_leader(nodes):
-    """Return the old leader's node and the new leader. On a busy machine, a transfer may fail."""
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        while True:
-            for node in nodes.running.values():
-                if node.leader is not None and node.leader.id == node.id:
-                    with suppress(LeadershipTransferError, NotLeaderError):
-                        return node, await node.leadership_transfer()
-            await asyncio.sleep(0.01)
-
-
 async def test_an_election_does_not_interrupt_a_job_without_a_schedule(tmp_path):
     locks = []
 
@@ -96,8 +83,9 @@ async def test_an_election_does_not_interrupt_a_job_without_a_schedule(tmp_path)
 
     async with TypedNodes(tmp_path, Empty, declare=declare) as nodes:
         await until(lambda: locks)
-        old, new = await change_leader(nodes)
-        assert new.id != old.id
+        first = nodes.leader
+        await nodes.let_lead((first + 1) % 3)
+        old = nodes.running[first]
         (lock,) = locks
         assert (await old.lock_holder("job/poll_feed")).fence == lock.fence
         assert not lock.cancelled

@@ -488,8 +488,7 @@ async def outvoted_leader(nodes):
     for number in ((first + 1) % 3, (first + 2) % 3):
         await nodes.stop(number)
         others.append(await ready(nodes, number))
-    if old.leader.id != old.id:
-        await nodes.running[nodes.leader].leadership_transfer(old.id)
+    await nodes.let_lead(first)
     assert await call(old, "order", "large", 20) == 20
     await until_withheld(old)
     await until(lambda: any(one.health() for one in others), "another member leads")

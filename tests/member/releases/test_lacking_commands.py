@@ -46,11 +46,6 @@ class ShortInTens(Short):
         self.count += 10
 
 
-async def lead(nodes, number):
-    if nodes.leader != number:
-        await nodes.running[nodes.leader].leadership_transfer(nodes.running[number].id)
-
-
 @pytest.mark.parametrize("leader", [0, 2], ids=["new leader", "old leader"])
 async def test_the_start_warns_and_the_leader_refuses_the_calls(tmp_path, caplog, leader):
     async with TypedNodes(tmp_path, Long) as nodes:
@@ -58,7 +53,7 @@ async def test_the_start_warns_and_the_leader_refuses_the_calls(tmp_path, caplog
         await old.call(Long.add)
         await deploy(nodes, Short, 0, 1)
         await nodes.running[1].read()
-        await lead(nodes, leader)
+        await nodes.let_lead(leader)
         fsm = nodes.running[leader]._typed.fsm
         await until(lambda: fsm.refused_commands, "the leader knows")
 
@@ -79,7 +74,7 @@ async def test_copies_that_meet_a_call_are_withheld_and_repaired(tmp_path, caplo
         await old.call(Long.add)
         await deploy(nodes, Short, 0, 1)
         await nodes.running[1].read()
-        await lead(nodes, 2)
+        await nodes.let_lead(2)
         term = old.raft.current_term
 
         await old.call(Long.double)
@@ -279,7 +274,7 @@ async def test_a_skip_during_a_repair_that_fails_is_remembered(tmp_path, caplog,
         await deploy(nodes, Short, 0)
         new = nodes.running[0]
         await new.read()
-        await lead(nodes, 2)
+        await nodes.let_lead(2)
 
         with guard_of(new).repairing("n2"):
             await old.call(Long.double)

@@ -20,6 +20,7 @@ import logging
 import os
 import signal
 import sys
+import tempfile
 import weakref
 from collections.abc import Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
@@ -189,6 +190,14 @@ def tmp_path(tmp_path: Path) -> Path:
     for link in tmp_path.parent.glob("*current"):
         link.unlink()
     return tmp_path
+
+
+@pytest.fixture
+def public_path() -> Generator[Path]:
+    """A directory that every user can reach. `tmp_path` is closed to other users."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
 
 
 @pytest.fixture(params=["alone", pytest.param("worker", marks=pytest.mark.slow)])

@@ -8,9 +8,8 @@ import sqlite3
 import struct
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from textwrap import dedent
 from zlib import crc32
@@ -204,27 +203,19 @@ def as_nobody(action: Callable[[], object]) -> None:
         os.seteuid(0)
 
 
-@pytest.fixture
-def public() -> Iterator[Path]:
-    """A directory that every user can reach. `tmp_path` is closed to other users."""
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        Path(name).chmod(0o755)
-        yield Path(name)
-
-
-def test_a_directory_that_is_not_writable_is_refused(public: Path) -> None:
-    public.chmod(0o555)
+def test_a_directory_that_is_not_writable_is_refused(public_path: Path) -> None:
+    public_path.chmod(0o555)
     texts: list[str] = []
-    as_nobody(lambda: texts.append(refusal(public)))
-    as_nobody(lambda: texts.append(refusal(public / "below")))
-    assert [text.split(str(public))[1] for text in texts] == [
+    as_nobody(lambda: texts.append(refusal(public_path)))
+    as_nobody(lambda: texts.append(refusal(public_path / "below")))
+    assert [text.split(str(public_path))[1] for text in texts] == [
         " is not writable: Permission denied",
         "/below cannot be created: Permission denied",
     ]
 
 
-def test_a_read_only_database_is_refused(made: Path, public: Path) -> None:
-    directory = shutil.copytree(made, public / "data")
+def test_a_read_only_database_is_refused(made: Path, public_path: Path) -> None:
+    directory = shutil.copytree(made, public_path / "data")
     for path in (directory, directory / "lock"):
         path.chmod(0o777)
     (directory / DATABASE_FILE).chmod(0o444)

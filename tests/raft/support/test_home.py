@@ -2,9 +2,7 @@
 
 import os
 import pwd
-import tempfile
 from contextlib import contextmanager
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -21,26 +19,22 @@ VARIABLES = r"RAFTHTTP_SECRET_FILE.* HOME.*XDG_STATE_HOME"
 
 
 @pytest.fixture
-def homes(monkeypatch):
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:  # `tmp_path` is closed to other users
-        parent = Path(name)
-        parent.chmod(0o755)
-        for home, owner, mode in [
-            ("own", USER, 0o700),
-            ("own-closed", USER, 0),
-            ("closed", 0, 0o700),
-            ("read-only", 0, 0o755),
-            ("shared", 0, 0o777),
-        ]:
-            (parent / home).mkdir()
-            (parent / home).chmod(mode)
-            os.chown(parent / home, owner, USER)
-        (parent / "link").symlink_to("closed")
-        monkeypatch.delenv("XDG_STATE_HOME", raising=False)
-        monkeypatch.setattr(
-            pwd, "getpwuid", {USER: SimpleNamespace(pw_dir=f"{name}/own")}.__getitem__
-        )
-        yield parent
+def homes(public_path, monkeypatch):
+    for home, owner, mode in [
+        ("own", USER, 0o700),
+        ("own-closed", USER, 0),
+        ("closed", 0, 0o700),
+        ("read-only", 0, 0o755),
+        ("shared", 0, 0o777),
+    ]:
+        (public_path / home).mkdir()
+        (public_path / home).chmod(mode)
+        os.chown(public_path / home, owner, USER)
+    (public_path / "link").symlink_to("closed")
+    monkeypatch.delenv("XDG_STATE_HOME", raising=False)
+    users = {USER: SimpleNamespace(pw_dir=f"{public_path}/own")}
+    monkeypatch.setattr(pwd, "getpwuid", users.__getitem__)
+    return public_path
 
 
 @contextmanager

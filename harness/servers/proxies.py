@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
+import psutil
+
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
@@ -28,6 +30,7 @@ _DRAIN: Final = "100ms"
 TEMPLATES: Final = Path(__file__).parents[2] / "docs" / "how-to" / "operating" / "proxies"
 
 _PLACEHOLDER: Final = re.compile(r"@([A-Z]+)@")
+_ACCEPTED: Final = re.compile(r"accepted a stream from \S+:(\d+)")
 
 _NGINX_CONF: Final = """
 {user}
@@ -233,7 +236,17 @@ class ProxiedCluster(ServeCluster):
         status = wait_until(lambda: self.status(node), f"{node.id} answers")
         return int(status["term"])
 
-    def streams_accepted(self, without_id: str = "") -> int:
-        """Return how many streams all nodes together have accepted, or all but one."""
-        nodes = [node for node in self.nodes if node.id != without_id]
-        return sum(node.output().count("accepted a stream from") for node in nodes)
+    def streams_accepted(self) -> int:
+        """Return how many streams all nodes together have accepted."""
+        return sum(len(_ACCEPTED.findall(node.output())) for node in self.nodes)
+
+    def open_streams(self, node: ServeProcess) -> set[int]:
+        """Return the proxy's port of each stream that a node has accepted, and that is open."""
+        assert node.process is not None, "started before"
+        accepted = {int(port) for port in _ACCEPTED.findall(node.output())}
+        connected = {
+            connection.raddr.port
+            for connection in psutil.Process(node.process.pid).net_connections("tcp")
+            if connection.status == psutil.CONN_ESTABLISHED
+        }
+        return accepted & connected

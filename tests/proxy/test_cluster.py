@@ -16,8 +16,6 @@ from rafthttp.kv.client import KVClient
 pytestmark = pytest.mark.proxy
 
 RELOADS = 20
-# After so many closed connections, every member has reconnected at least once.
-CUTS = 4
 IDLE_SECONDS = 2
 
 PROXIES = [
@@ -115,17 +113,19 @@ def test_idle_timeouts_and_reloads_of_a_proxy_change_no_leader(
 
 
 def cut_idle_streams(cluster: ProxiedCluster, leader_id: str) -> None:
-    """Wait until the proxy has closed idle connections, and the members have connected again."""
-    # The leader accepts the streams for pings, which may open only now.
-    before = cluster.streams_accepted(without_id=leader_id)
+    """Wait until the proxy has closed idle connections, and the members have connected again.
 
-    def cuts() -> int:
-        return cluster.streams_accepted(without_id=leader_id) - before
+    Their number says nothing: on a busy machine, members seem distant, and keep spare streams.
+    """
+    followers = [node for node in cluster.nodes if node.id != leader_id]
+    time.sleep(IDLE_SECONDS)  # the first stream for heartbeats may open only now
+    before = {node.id: cluster.open_streams(node) for node in followers}
+    time.sleep(2 * IDLE_SECONDS)
 
-    # On a busy machine, the first streams to the followers may open only now, too.
-    wait_until(lambda: cuts() >= CUTS, "the first connections are open")
-    before += cuts()
-    begin = time.monotonic()
-    wait_until(lambda: cuts() >= CUTS, "idle connections were closed and opened again")
-    # Only one connection to each follower is idle. The one for heartbeats must stay open.
-    assert cuts() <= 2 * (1 + (time.monotonic() - begin) / IDLE_SECONDS)
+    def has_reconnected() -> bool:
+        return all(cluster.open_streams(node) - before[node.id] for node in followers)
+
+    wait_until(has_reconnected, "idle connections were closed and opened again")
+    for node in followers:
+        # Only the stream for heartbeats is never idle.
+        assert len(cluster.open_streams(node) & before[node.id]) == 1

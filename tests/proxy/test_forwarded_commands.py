@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.raft.memory_cluster import Recorder
-from harness.servers.in_memory import in_memory
+from harness.servers.in_memory import STABLE_LEADER, in_memory
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Upstream, running_proxy
 from harness.servers.writers import writing_without_failure
@@ -21,7 +21,9 @@ pytestmark = pytest.mark.proxy
 @pytest.mark.parametrize("template", ["nginx.conf", "haproxy.cfg"])
 async def test_reloads_of_a_proxy_fail_no_forwarded_command(template: str, tmp_path: Path) -> None:
     public = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    nodes: list[Node] = [Node(Recorder(), **in_memory(number, public)) for number in (1, 2, 3)]
+    nodes: list[Node] = [
+        Node(Recorder(), config=STABLE_LEADER, **in_memory(number, public)) for number in (1, 2, 3)
+    ]
     async with AsyncExitStack() as stack:
         upstreams: list[Upstream] = []
         for node in nodes:

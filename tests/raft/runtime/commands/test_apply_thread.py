@@ -215,6 +215,8 @@ async def test_a_hanging_command_shows_in_the_log_the_status_and_the_metrics(mon
     monkeypatch.setattr(verdicts, "STALLED_SECONDS", 0.01)
     fsm = Gated()
     async with Node(fsm) as node:
+        # A batch warns once. With an earlier entry in it, a slow thread would be found at that one.
+        await node.raft.barrier()
         call = await begin_waiting(node, fsm)
         text = f"has been applying log index {node.raft.last_index} for"
         await until(lambda: text in caplog.text)

@@ -84,8 +84,11 @@ async def test_an_election_does_not_interrupt_a_job_without_a_schedule(tmp_path)
     async with TypedNodes(tmp_path, Empty, declare=declare) as nodes:
         await until(lambda: locks)
         first = nodes.leader
-        await nodes.let_lead((first + 1) % 3)
+        second = (first + 1) % 3
+        await nodes.let_lead(second)
+        new = nodes.running[second].leader
         old = nodes.running[first]
+        assert new.id != old.id
         (lock,) = locks
         assert (await old.lock_holder("job/poll_feed")).fence == lock.fence
         assert not lock.cancelled

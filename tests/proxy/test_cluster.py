@@ -115,7 +115,7 @@ def test_idle_timeouts_and_reloads_of_a_proxy_change_no_leader(
 def cut_idle_streams(cluster: ProxiedCluster, leader_id: str) -> None:
     """Wait until the proxy has closed idle connections, and the members have connected again.
 
-    Their number says nothing: on a busy machine, members seem distant, and keep spare streams.
+    This does not count the new connections, because on a busy machine members also open spare ones.
     """
     followers = [node for node in cluster.nodes if node.id != leader_id]
     time.sleep(IDLE_SECONDS)  # the first stream for heartbeats may open only now

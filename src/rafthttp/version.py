@@ -5,4 +5,4 @@ Unlike the package's metadata, it names the code that runs, also after an upgrad
 
 from typing import Final
 
-VERSION: Final = "0.12.0"
+VERSION: Final = "0.13.0"

@@ -1,1 +1,0 @@
-"""The commands and flags of the first release."""

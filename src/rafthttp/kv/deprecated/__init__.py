@@ -1,1 +1,0 @@
-"""The methods and routes that only the first key-value service had."""

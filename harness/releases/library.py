@@ -22,6 +22,11 @@ from harness.waiting import TIMEOUT_SECONDS
 
 ROOT: Final = Path(__file__).parents[2]
 
+PREVIOUS: Final = "34c1705d8db2cb63bd59015ec22621e65d106e8a"
+"""Release 0.12, the only one with which today's code must share a cluster."""
+
+PREVIOUS_NUMBER: Final = "0.12"
+
 FIRST: Final = "ac141fb5bfa60288d9fa677c1cc8221be15ceb4f"
 """Release 0.1. Its programs and its data still work, after a stop of all members."""
 
@@ -181,7 +186,7 @@ def build(commit: str, repository: Path = ROOT) -> Library:
 
 def name_of(commit: str) -> str:
     """Return the number of a release, or the short form of another commit."""
-    return NUMBERS.get(commit, commit[:7])
+    return PREVIOUS_NUMBER if commit == PREVIOUS else NUMBERS.get(commit, commit[:7])
 
 
 def releases_since(commit: str) -> tuple[str, ...]:

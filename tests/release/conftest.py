@@ -1,4 +1,4 @@
-"""The versions of the package that these tests run: each release, and today's code."""
+"""The versions of the package that these tests run: the previous release, and today's code."""
 
 import os
 import shutil
@@ -9,12 +9,12 @@ from py_compile import PycInvalidationMode
 
 import pytest
 
-from harness.releases.library import RELEASES, ROOT, Library, build, name_of
+from harness.releases.library import PREVIOUS, ROOT, Library, build
 
 
-@pytest.fixture(scope="session", params=RELEASES, ids=name_of)
-def release(request):
-    return build(request.param)
+@pytest.fixture(scope="session")
+def release():
+    return build(PREVIOUS)
 
 
 @pytest.fixture(scope="session")

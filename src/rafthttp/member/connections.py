@@ -43,7 +43,7 @@ class Connections:
 
     def open(
         self,
-        identity: Identity | None,
+        identity: Identity,
         address: ServerAddress,
         cluster_id: str | None,
         tls: TLSFiles | None,

@@ -55,7 +55,7 @@ def pack(release: str, scene: str, directory: Path, names: Iterable[str], answer
 def unpack(release: str, scene: str, directory: Path) -> Recording:
     """Put the files of an archive into a directory, and return what the release has answered."""
     with tarfile.open(DATA / release / f"{scene}{_SUFFIX}") as archive:
-        archive.extractall(directory, filter="tar")  # noqa: S202 - "data" drops the modes of folders
+        archive.extractall(directory, filter="tar")
     return Recording(**json.loads((directory / _EXPECTED).read_text("utf-8")))
 
 

@@ -7,6 +7,7 @@ from argparse import Namespace
 from rafthttp.cli.options import file_path
 from rafthttp.cli.output import out
 from rafthttp.cli.parser import Parser
+from rafthttp.state.legacy_loader import load_legacy
 
 
 def migrate_options(parser: Parser) -> None:
@@ -17,7 +18,6 @@ def migrate_options(parser: Parser) -> None:
 
 def migrate(options: Namespace) -> None:
     """Hand over to the code that knows the old format."""
-    from rafthttp.compat.migrate import migrate as write_backup
-
-    for line in write_backup(options.data_dir, options.file).splitlines():
+    report = load_legacy("migrate").migrate(options.data_dir, options.file)
+    for line in report.splitlines():
         out(line)

@@ -23,6 +23,7 @@ from rafthttp.state.builtin.versions import BEGIN_PAUSE, END_PAUSE, PREFIX, may_
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT, PLAIN, head_of
 from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.marks.gaps import warn_of_gaps
 from rafthttp.state.marks.moves import explain_removals
 from rafthttp.state.marks.review import Review
@@ -71,13 +72,12 @@ def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path)
             is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
         if is_typed:
             return
-        from rafthttp.state.sessions.format0 import is_format_0, refusal
-
-        if not is_format_0(first_command(log), snapshots):
+        format0 = load_legacy("format0")
+        if not format0.is_format_0(first_command(log), snapshots):
             return
     except (OSError, ProtocolError, StorageError):  # the server reports it
         return
-    raise DataDirectoryError(refusal(snapshot_dir.parent))
+    raise DataDirectoryError(format0.refusal(snapshot_dir.parent))
 
 
 def first_command(store: LogStore) -> bytes:

@@ -18,6 +18,7 @@ from rafthttp import (
     SessionRequest,
     recover_cluster,
 )
+from rafthttp.legacy.first_log_conversion import convert
 from rafthttp.member.membership.notes import DIRECTORY_ID
 from rafthttp.raft import Raft
 from rafthttp.raft.errors import DataDirectoryError, StorageError
@@ -31,7 +32,6 @@ from rafthttp.raft.types import Log, LogBatch, LogType, LogWrite
 from rafthttp.raft.wire.entries import decode_records, encode_log
 from rafthttp.state.sessions import envelope
 from rafthttp.state.sessions.first_log import LATER_KEYS, convert_first_log
-from rafthttp.state.sessions.first_log_conversion import convert
 
 KEY = b"k" * 16
 TIMESTAMP = 1_798_000_000_000

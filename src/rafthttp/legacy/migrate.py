@@ -18,6 +18,7 @@ from typing import BinaryIO, Final
 from rafthttp.disk_flush import flush
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.kv.state import KeyValues
+from rafthttp.legacy.format0 import OldState, is_format_0
 from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import (
     CorruptLogError,
@@ -45,7 +46,6 @@ from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.stored_log import first_command
-from rafthttp.state.sessions.format0 import OldState, is_format_0
 from rafthttp.state.sessions.snapshot import TableSnapshot, split
 
 _READ_BYTES: Final = 4 << 20

@@ -18,11 +18,11 @@ from harness.releases.first_service import first_service
 from harness.servers.processes import run_cli, serve_cluster
 from harness.waiting import wait_until
 from rafthttp import FSM, Node, RaftHttpError, ServerID
-from rafthttp.compat.migrate import migrate
 from rafthttp.kv.state import KeyValues
+from rafthttp.legacy.format0 import refusal
+from rafthttp.legacy.migrate import migrate
 from rafthttp.raft import FileSnapshotStore, SqliteStore, read_backup
 from rafthttp.raft.errors import DataDirectoryError, DirectoryInUseError
-from rafthttp.state.sessions.format0 import refusal
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ import msgpack
 import pytest
 
 from rafthttp import Log
+from rafthttp.legacy.format0 import _SNAPSHOT_BEGIN, _TABLE_BEGIN, OldState
 from rafthttp.raft.errors import CorruptLogError, CorruptSnapshotError
 from rafthttp.raft.types import LogType
-from rafthttp.state.sessions.format0 import _SNAPSHOT_BEGIN, _TABLE_BEGIN, OldState
 
 
 def snapshot(*parts):

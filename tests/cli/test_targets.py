@@ -1,14 +1,15 @@
 """Every `--url` takes the URL that `member` prints, also as it stands in settings."""
 
-import itertools
+import socket
 
 import pytest
 
-from rafthttp import cli
+from rafthttp import Client, ConfigError, cli
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.service.kv import _http_urls, _urls
-from rafthttp.cli.targets import parse_targets
-from rafthttp.http import Administrator, TLSFiles, new_secret
+from rafthttp.cli.table import parser_of
+from rafthttp.cli.targets import parse_targets, read_targets
+from rafthttp.http import TLSFiles
 
 BOTH = ["http://a:1/raft", "http://b:2/raft"]
 
@@ -24,10 +25,9 @@ BOTH = ["http://a:1/raft", "http://b:2/raft"]
         ("rafthttp:///shop", BOTH),
         ("rafthttp://[::1]:1/shop?tls=true&path=%2Fapp%2Fpeers", ["https://[::1]:1/app/peers"]),
         ("https://a/app/", ["https://a:443/app/raft"]),
-        ("rafthttp://guest@a/x/y", ["http://a:80/raft"]),
-        ("rafthttp://a:1?path=peers", ["http://a:1/peers"]),
-        ("rafthttp://a:1?tls=&path=", ["http://a:1/raft"]),
-        ("rafthttp://a/0 # ?tls=true", ["http://a:80/raft"]),
+        ("rafthttp://a:1/0?ssl_cert_reqs=required&tls=true", ["https://a:1/raft"]),
+        ("rafthttp://a:1/0?ssl=false", ["http://a:1/raft"]),
+        ("a:1 # ?tls=true", ["http://a:1/raft"]),
         ("http://a:1 # rafthttp://b:2", ["http://a:1/raft"]),
     ],
 )
@@ -59,8 +59,12 @@ def test_the_routes_of_the_service_lie_beside_the_endpoint():
         ("a:1 stray", "'stray' is not HOST:PORT"),
         ("rafthttp://:hunter2@a:1,b:2", "a password"),
         ("rafthttp://a:1?tls=perhaps", "perhaps"),
-        ("rafthttp://:hunter2@a:1?tls=perhaps", "perhaps"),
-        ("rafthttp://a:1,b:2?ssl=true", "would encrypt nothing"),
+        ("rafthttp://:hunter2@a:1", "a password"),
+        ("rafthttp://a/0", "'a' is not HOST:PORT"),
+        ("rafthttp://a:1/x/y", "where APP has"),
+        ("rafthttp://a:1/0;rafthttp://b:2/1", "several applications"),
+        ("rafthttp://a:1/0;rafthttp://me:hunter2@b:2/0", "a password"),
+        ("rafthttp://a:1/0;redis://b:2/0", "still that of Redis"),
         ("rafthttp+memory://a:1", "a storage for tests"),
         ("https://a:1,http://b:2", "the same scheme"),
     ],
@@ -73,65 +77,19 @@ def test_a_wrong_url_is_refused_with_its_cause(text, says):
 
 
 @pytest.mark.parametrize("line", ["leave", "snapshot", "repair --from n1", "backup file --stale"])
-def test_a_command_for_one_member_picks_none_of_several(line, tmp_path, monkeypatch, capsys):
+@pytest.mark.parametrize(
+    "url", ["rafthttp://a:1,b:2/shop", "rafthttp://a:1/shop;rafthttp://b:2/shop"]
+)
+def test_a_command_for_one_member_picks_none_of_several(line, url, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("rafthttp.cli.asking.dial_tcp", lambda: pytest.fail("it has picked one"))
-    assert cli.run([*line.split(), "--url", "rafthttp://a:1,b:2/shop"]) == ExitCode.USAGE
+    assert cli.run([*line.split(), "--url", url]) == ExitCode.USAGE
     assert "Give --url with only one of a:1, b:2" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize("login", ["", "me:hunter2,@@"])
-def test_the_first_address_and_three_options_count_whatever_surrounds_them(login, capsys):
-    paths = ["", "/0", "/my shop/0"]
-    others = ["", "stale=perhaps&", "password=hunter2#,x&", "ssl_cert_reqs=none&"]
-    ends = ["", "#part", " # a comment", ";redis://b:2/0", " rafthttp://b/1?tls=false"]
-    for path, other, end in itertools.product(paths, others, ends):
-        text = f"rafthttp://{login}a:1{path}?{other}path=%2Fpeers&key_file=/my key&TLS=on{end}"
-        (target,) = parse_targets(text, None)
-        assert (str(target.url), target.path, target.key_file) == (
-            "https://a:1",
-            "/peers",
-            "/my key",
-        ), text
-        warnings = capsys.readouterr().err
-        assert ("only the first, a:1" in warnings) == ("://" in end), text
-        assert ("'ssl_cert_reqs' is ignored" in warnings) == ("ssl" in other), text
-        assert "hunter2" not in warnings
-
-
 def test_a_clusters_url_in_a_comment_does_not_count_for_the_service():
     assert _urls("http://a:1,http://b:2 # rafthttp://c:3", "--url") == ["http://a:1", "http://b:2"]
-
-
-@pytest.fixture
-def asked(monkeypatch, tmp_path):
-    """The members that a command asks. Each refuses, without a connection."""
-    members = []
-
-    async def refuse(_, member, *arguments, **options):
-        members.append(member)
-        raise CommandFailedError("refused")
-
-    for method in ("overview", "snapshot", "repair", "backup"):
-        monkeypatch.setattr(Administrator, method, refuse)
-    monkeypatch.setattr("rafthttp.cli.asking.read_secrets", lambda _: [new_secret()])
-    monkeypatch.chdir(tmp_path)
-    return members
-
-
-@pytest.mark.parametrize("line", ["leave", "snapshot", "repair --from n1", "backup file --stale"])
-def test_a_command_for_one_member_takes_and_names_the_first_of_celerys_list(line, asked, capsys):
-    cli.run([*line.split(), "--url", "rafthttp://a:1/shop;rafthttp://b:2/shop"])
-    assert asked == ["a:1"]
-    assert capsys.readouterr().err.count("uses only the first, a:1") == 1
-
-
-def test_an_option_of_redis_for_encryption_gets_a_warning(asked, monkeypatch, capsys):
-    monkeypatch.setenv("RAFTHTTP_URL", "rafthttp://a:1/0?ssl=true")
-    cli.run(["snapshot"])
-    assert asked == ["a:1"]
-    assert "'ssl' is ignored. The connection is not encrypted" in capsys.readouterr().err
 
 
 def test_a_key_file_in_the_home_of_an_unknown_user_is_left_out(monkeypatch, capsys):
@@ -166,44 +124,61 @@ def test_the_service_recognizes_the_url_of_redis(capsys):
 
 
 @pytest.mark.parametrize(
-    "text",
+    "rest",
     [
-        ":p@SEK/RET@a:80/0",
-        ":p@SEK/R,ET@a/0",
-        "default:123/RET@a:80",
-        "default:123?RET@a:80",
-        "me:1/x@a:80/0;rafthttp://me:1/x@b:2/0",
-        "me:p@a/0;rafthttp://me:p@b:2/0",
-        "me:p@a:80/0,me:p@b:2/0",
-        "me:p@a/0?client=me@b:2",
-        "me:p@a/0 # me@b:2",
-        "a:80/my@shop",
+        ":p@hunter2/hunter2@a:80/0",
+        ":p@hunter2/R,hunter2@a/0",
+        "default:123/hunter2@a:80",
+        "default:123?hunter2@a:80",
+        "me:hunter2@a:80/0,me:hunter2@b:2/0",
+        "a:1/0?password=hunter2",
+        "a:1/my shop",
+        "a:1/0 rafthttp://b/0",
+        "a:1?stale=perhaps",
     ],
 )
-def test_the_host_is_no_part_of_a_password_or_an_option(text):
-    (target,) = parse_targets(f"rafthttp://{text}", None)
-    assert str(target.url) == "http://a:80"
+def test_a_url_that_a_client_refuses_is_refused_for_the_same_reason(rest):
+    url = f"rafthttp://{rest}"
+    with pytest.raises(ConfigError) as of_client:
+        Client(url)
+    with pytest.raises(CommandFailedError) as of_command:
+        parse_targets(url, None)
+    assert str(of_command.value).endswith(str(of_client.value))
+    assert "hunter2" not in str(of_command.value)
 
 
+@pytest.mark.parametrize("line", ["queue list", "kv get key"])
+@pytest.mark.parametrize("is_variable", [False, True])
 @pytest.mark.parametrize(
-    ("text", "scheme", "warns"),
+    ("url", "says"),
     [
-        ("a:1?tls=true", "http", True),
-        ("rafthttp://a:1/0?tls", "http", True),
-        ("https://a/0?ssl_cert_reqs=none", "https", True),
-        ("rafthttp://a:1?tls=true&tls=false", "http", True),
-        ("rafthttp://a:1?tls=false&tls=true", "https", False),
-        ("rafthttp://me@a:1?tls=false&tls=true", "https", False),
-        ("rafthttp://a:1?tls=false", "http", False),
-        ("a:1 # ?tls=true", "http", False),
+        ("rafthttp://{}/0?ssl=true", "ssl would encrypt nothing; replace it with the option tls"),
+        ("rafthttp://{}?SSL_cert_reqs=required", "ssl_cert_reqs would encrypt nothing"),
+        ("rafthttp://{}?tls", "must be one of"),
+        ("rafthttp://{}?tls=true&tls=false", "keep only one"),
+        ("rafthttp://{0}?tls=true;rafthttp://{0}?tls=false", "keep only one"),
+        ("rafthttp://?tls=true", "RAFTHTTP_MEMBERS has http://"),
+        ("{}?tls=true", "for TLS, write https://HOST:PORT"),
+        ("http://me:hunter2@{}/app?ssl=true&password=hunter2", "for TLS, write https://HOST:PORT"),
     ],
 )
-def test_an_option_for_encryption_counts_or_gets_a_warning(text, scheme, warns, capsys):
-    (target,) = parse_targets(text, None)
-    assert target.url.scheme == scheme
-    assert ("is ignored" in capsys.readouterr().err) == warns
-    _http_urls(text, None)
-    assert ("is ignored" in capsys.readouterr().err) == warns
+def test_no_command_connects_in_plain_text_if_the_url_asks_for_encryption(
+    line, is_variable, url, says, monkeypatch, capsys
+):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.setblocking(False)
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        url = url.format(address)
+        monkeypatch.setenv("RAFTHTTP_MEMBERS", f"http://{address}")
+        if is_variable:
+            monkeypatch.setenv("RAFTHTTP_URL", url)
+        flags = [] if is_variable else ["--url", url]
+        assert cli.run([*line.split(), *flags, "--timeout", "0.1"]) == ExitCode.USAGE
+        with pytest.raises(BlockingIOError):
+            server.accept()
+    refusal = capsys.readouterr().err
+    assert says in refusal
+    assert "hunter2" not in refusal
 
 
 @pytest.mark.parametrize(
@@ -211,5 +186,6 @@ def test_an_option_for_encryption_counts_or_gets_a_warning(text, scheme, warns, 
     [("http://a:1/raft", None, True), ("http://a:1/raft", "/raft", False), ("a:1/x", None, False)],
 )
 def test_the_endpoint_in_place_of_a_prefix_gets_a_warning(url, path, warns, capsys):
-    parse_targets(url, None, path)
+    flags = [] if path is None else ["--path", path]
+    read_targets(parser_of("snapshot").read(["--url", url, *flags]))
     assert ("remove /raft from the URL" in capsys.readouterr().err) is warns

@@ -6,7 +6,6 @@ import os
 from argparse import Namespace
 from typing import NamedTuple
 
-from rafthttp.cli.lenient_url import find_options, parse_lenient_url
 from rafthttp.cli.options import read_tls
 from rafthttp.cli.output import CommandFailedError, ExitCode, note
 from rafthttp.http import TLSFiles
@@ -48,24 +47,20 @@ def read_targets(options: Namespace) -> list[MemberTarget]:
     if not 0 < options.timeout < float("inf"):
         text = f"--timeout is {options.timeout:g}; it must be above 0"
         raise CommandFailedError(text, ExitCode.USAGE)
-    return parse_targets(options.url, read_tls(options), vars(options).get("path"))
+    path = vars(options).get("path")
+    targets = parse_targets(options.url, read_tls(options), path)
+    if path is None and targets[0].url.path.endswith("/raft"):
+        note(
+            "rafthttp: warning: the URL's path is a prefix, to which this command adds /raft. If"
+            " members connect to the path that you gave, remove /raft from the URL. Otherwise add"
+            " --path /raft"
+        )
+    return targets
 
 
 def read_only_target(options: Namespace, command: str) -> MemberTarget:
-    """Return the member that a command acts on.
-
-    Of several, only the user may choose. The exception is Celery's list of URLs with paths, of
-    which release 0.7 took the first.
-    """
+    """Return the member that a command acts on. Of several, only the user may choose."""
     targets = read_targets(options)
-    if len(targets) > 1 and parse_lenient_url(options.url):
-        _warn_of_first_member(targets[0])
-        return targets[0]
-    return require_one_target(targets, command)
-
-
-def require_one_target(targets: list[MemberTarget], command: str) -> MemberTarget:
-    """Return the only member of a list, or raise `CommandFailedError`."""
     if len(targets) > 1:
         addresses = ", ".join(target.url.address for target in targets)
         raise CommandFailedError(
@@ -101,87 +96,30 @@ def names_cluster(text: str) -> bool:
     return False
 
 
-def read_app(url: str, *, is_needed: bool) -> str:
+def read_app(url: str) -> str:
     """Return the `APP` of a URL that `read_targets` has accepted, or an empty text."""
-    try:
-        return parse_location(url).app if names_cluster(url) else ""
-    except ConfigError as error:  # no adapter takes this URL, and other commands ignore its path
-        if not is_needed:
-            return ""
-        text = f"it is unclear which application the URL means, and nothing was done: {error}"
-        raise CommandFailedError(text, ExitCode.USAGE) from None
+    return parse_location(url).app if names_cluster(url) else ""
 
 
 def _parse_targets(text: str, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:
-    """Read the text as the adapters do, and leniently if they would refuse it."""
-    try:
-        location = _read_location(text)
-        refuse_lost_encryption(location.options | ({"tls": tls} if tls else {}))
-        targets = _make_targets(location, tls, path)
-    except ConfigError:
-        lenient = parse_lenient_url(text)
-        if lenient is None:
-            refuse_redis_url(text)
-            raise
-        location = lenient.location
-        targets = _make_targets(location, tls, path)
-        if lenient.has_further_members:
-            _warn_of_first_member(targets[0])
-    warn_of_ignored_encryption(text, has_tls=targets[0].tls is not None)
-    if path is None and targets[0].path.endswith("/raft/raft") and targets[0].url.path:
-        note(
-            "rafthttp: warning: the URL's path is a prefix, to which this command adds /raft. If"
-            " members connect to the path that you gave, remove /raft from the URL. Otherwise add"
-            " --path /raft"
-        )
-    return targets
-
-
-def _warn_of_first_member(target: MemberTarget) -> None:
-    note(
-        "rafthttp: warning: the URL names several members, and this command uses only the first,"
-        f" {target.url.address}"
-    )
-
-
-def warn_of_ignored_encryption(text: str, *, has_tls: bool) -> None:
-    """Warn of each option in a URL that asks for encryption, and has no effect."""
-    advice = (
-        "The connection is not encrypted; for TLS, write https://HOST:PORT, or tls=true once in a"
-        " rafthttp:// URL"
-    )
-    if has_tls:
-        advice = "Give certificates with the flags for TLS"
-    ignored = [
-        name
-        for name, value in find_options(text)
-        if name.startswith("ssl") or (name == "tls" and not has_tls and not _is_off(value))
-    ]
-    for name in dict.fromkeys(ignored):
-        note(f"rafthttp: warning: the URL's option {name!r:.100} is ignored. {advice}")
-
-
-def _is_off(value: str) -> bool:
-    try:
-        return bool(value) and parse_tls(value) is None
-    except ConfigError:
-        return False
-
-
-def _make_targets(location: Location, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:
-    tls = tls or parse_tls(location.options.get("tls"))
-    if path is None:
-        path = parse_path(location.options.get("path", "/raft"))
-    urls = _read_urls(location.members, "https" if tls else "http")
+    members, _, options = _read_location(text)
+    tls_of_url = parse_tls(options.get("tls"))
+    tls = tls or tls_of_url
+    urls = _read_urls(members, "https" if tls else "http")
+    if urls[0].scheme == "http" and tls_of_url:
+        raise ConfigError("it asks for TLS, but RAFTHTTP_MEMBERS has http://; write https:// there")
     tls = None if urls[0].scheme == "http" else tls or TLSFiles()
-    return [
-        MemberTarget(url, tls, url.path + path, location.options.get("key_file")) for url in urls
-    ]
+    refuse_lost_encryption(options | {"tls": tls})
+    if path is None:
+        path = parse_path(options.get("path", "/raft"))
+    return [MemberTarget(url, tls, url.path + path, options.get("key_file")) for url in urls]
 
 
 def _read_location(text: str) -> Location:
     if not names_cluster(text):
-        return Location(split_list(text, "the URL"), "", {})
+        entries = split_list(text, "the URL")
+        refuse_redis_url(entries)
+        return Location(entries, "", {})
     if "+memory://" in text.lower():
         raise ConfigError("rafthttp+memory:// is a storage for tests, which has no members")
     location = parse_location(text)
@@ -199,6 +137,11 @@ def _read_urls(entries: list[str], default_scheme: str) -> list[Url]:
     if len(entries) > 1:
         parse_urls(entries, "the URL")  # each needs a scheme or a port: a stray word is no host
     urls = list(dict.fromkeys(parse_urls(entries, "the URL", default_scheme)))
+    if any("?" in entry for entry in entries):
+        raise ConfigError(
+            "only a rafthttp:// URL can have options. Remove all from the ? on; for TLS, write"
+            " https://HOST:PORT"
+        )
     if len({(url.scheme, url.path) for url in urls}) > 1:
         raise ConfigError("all its members must have the same scheme and path")
     return urls

@@ -120,10 +120,12 @@ def _parse_cluster_url(text: str) -> Location:
 
 def _parse_query(query: str) -> dict[str, Any]:
     """Return the options in a URL's query, with their names in lower case."""
-    texts = {name.lower(): text for name, text in parse_qsl(query, keep_blank_values=True)}
+    pairs = [(name.lower(), text) for name, text in parse_qsl(query, keep_blank_values=True)]
+    if len({parse_switch(text, name) for name, text in pairs if name == "tls"}) > 1:
+        raise ConfigError("the URL has both tls=true and tls=false; keep only one")
     return {
         name: parse_switch(text, name) if name in _SWITCHES else text
-        for name, text in texts.items()
+        for name, text in pairs
     }
 
 

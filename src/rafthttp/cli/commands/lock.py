@@ -128,7 +128,7 @@ def _find_lock(client: Client, name: str, url: str) -> ListedLock:
     if first is not None and first.name == name:
         return first
     locks = {lock.name: lock for lock in _read_locks(client)}
-    search = search_locks(locks, name, read_app(url, is_needed=False))
+    search = search_locks(locks, name, read_app(url))
     if not search.named:
         check_name(name)
         raise CommandFailedError(f"nobody holds the lock {name!r}. See `{_HINT}`")

@@ -28,10 +28,9 @@ from rafthttp.cli.output import (
     ExitCode,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import names_cluster, parse_targets, warn_of_ignored_encryption
+from rafthttp.cli.targets import names_cluster, parse_targets
 from rafthttp.http import TLSFiles
 from rafthttp.http.address_lists import parse_urls, split_list
-from rafthttp.http.cluster_url import refuse_redis_url
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import BadRequestError, check_ttl
 
@@ -155,12 +154,7 @@ def _urls(text: str, name: str) -> list[str]:
 
 
 def _http_urls(text: str, tls: TLSFiles | None) -> list[str]:
-    """Return the nodes of a cluster's URL, whose routes lie beside the endpoint; or the text."""
-    if not names_cluster(text):
-        refuse_redis_url(text.partition("?")[0])
-        has_tls = text.lower().startswith("https://") if "://" in text else tls is not None
-        warn_of_ignored_encryption(text, has_tls=has_tls)
-        return [text]
+    """Return the nodes of a URL. Their routes lie beside the endpoint for members."""
     targets = parse_targets(text, tls)
     return [str(target.url._replace(path=target.path.rpartition("/")[0])) for target in targets]
 

@@ -36,7 +36,6 @@ FIGURES = (
     "dial",
     "typed_calls",
     "tracing",
-    "exact_values",
     "releases",
     "previous_release",
     "migration",

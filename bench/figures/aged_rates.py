@@ -1,4 +1,4 @@
-"""Compare today's code with release 0.7: the rates of local reads and `set` in a full namespace.
+"""Compare the rates of local reads and `set` in a full namespace with the previous release's.
 
     python -m bench.figures.aged_rates [--quick]
 
@@ -17,7 +17,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.figures.releases import Pair, line
 from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.standalone_members import SITES, TODAY, Member, run_members
-from harness.releases.library import FIRST_WITH_BEAT, build
+from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER, build
 
 _CALLS: Final = {"get": "a local `get`", "set": "`set`"}
 _ROUND: Final = {"seconds": 1.0}
@@ -28,7 +28,7 @@ _LOCAL_SHARE_MIN: Final = 0.8
 def _measure_pairs(count: int, rounds: int, directory: Path | None) -> list[Pair]:
     with ExitStack() as stack:
         callers: dict[LineProcess, Member] = {}
-        for library in (build(FIRST_WITH_BEAT), TODAY):
+        for library in (build(PREVIOUS), TODAY):
             leader = stack.enter_context(run_members(count, directory, library))[0]
             command = library.command("bench.peers.aged_caller", leader.address, leader.key_file)
             caller = LineProcess(command, library.environment(leader.data_dir.parent))
@@ -56,7 +56,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         pairs = _measure_pairs(count, 2 if quick else 8, directory)
         for key, call in _CALLS.items():
             lines.append(line(f"{SITES[count]}: {call}", pairs, key, "≥ 0.9"))
-    return Figure("A full namespace, against release 0.7", lines)
+    return Figure(f"A full namespace, against release {PREVIOUS_NUMBER}", lines)
 
 
 if __name__ == "__main__":

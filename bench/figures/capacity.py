@@ -1,12 +1,12 @@
 """Measure how many operations one core of a leader serves, beside a release, Redis and etcd.
 
     python -m bench.figures.capacity [--quick] [--loads LOAD ...] [--connections COUNT ...]
-        [--sizes {1,3} ...] [--rounds COUNT] [--seconds SECONDS] [--release NUMBER]
+        [--sizes {1,3} ...] [--rounds COUNT] [--seconds SECONDS]
 
 One process drives all connections over TCP, each with one call at a time, and checks every answer.
 The members are `rafthttp member --listen` as plain Python, with an application only for `command`.
 The one Redis has `appendfsync always`. A `task` has the calls that Celery makes for a lone task:
-enqueue, receive, store a result, acknowledge. Every release gets today's calls, so only
+enqueue, receive, store a result, acknowledge. Both versions get today's calls, so only
 `bench.figures.celery_cost` shows what real workers save. `put` always has three `rafthttp serve`
 and three members of etcd, which is called through its JSON gateway.
 
@@ -33,7 +33,7 @@ from bench.peers import capacity_servers
 from bench.peers.base import MissingPeerError
 from bench.peers.capacity_driver import Cost, Server, fill, measure_cost
 from bench.peers.standalone_members import TODAY
-from harness.releases.library import FIRST_WITH_CONVERTERS, RELEASES, build, name_of, releases_since
+from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER, build
 
 LOADS: Final = {
     "set": "`set`",
@@ -45,16 +45,8 @@ LOADS: Final = {
     "put": "`PUT /kv`",
 }
 _SITES: Final = {1: "one member", 3: "the leader of three"}
-_COMMITS: Final = {name_of(commit): commit for commit in releases_since(FIRST_WITH_CONVERTERS)}
-
-_GOALS_AGAINST: Final = name_of(FIRST_WITH_CONVERTERS)
-_GOALS: Final = {
-    **{(load, 1): 0.95 for load in LOADS},
-    **{(load, 64): 1.6 for load in ("set", "incr", "enqueue", "command")},
-    ("task", 64): 1.5,
-    ("get", 64): 2.5,
-}
-"""The wanted ratio for each core to the release `_GOALS_AGAINST`, by load and connections."""
+_GOAL: Final = 0.95
+"""The lowest wanted ratio for each core to the previous release."""
 
 
 @dataclass(frozen=True)
@@ -66,7 +58,6 @@ class Plan:
     sizes: Sequence[int] = tuple(_SITES)
     rounds: int = 5
     seconds: float = 0.3
-    release: str = name_of(RELEASES[-1])
 
 
 _QUICK: Final = Plan(rounds=1, seconds=0.1)
@@ -93,7 +84,7 @@ _Starts: TypeAlias = dict[str, Callable[[ExitStack, Path | None], Server]]
 def _group_loads(plan: Plan) -> Iterator[tuple[list[str], int, _Starts]]:
     """Yield the loads that share their servers, the size of the cluster, and how to start them."""
     # Today's code is in the middle, so its turn is next to that of both others.
-    libraries = build(_COMMITS[plan.release]), TODAY
+    libraries = build(PREVIOUS), TODAY
     loads_by_application = {
         None: [load for load in plan.loads if load not in ("command", "put")],
         capacity_servers.APPLICATION: [load for load in plan.loads if load == "command"],
@@ -141,11 +132,10 @@ def _compare(row: Row, costs: Costs, peer: str) -> Line:
         f" {spread(rate_ratios, 'times the rate')}: {our_rate} against {their_rate} a second"
     )
     data = {name: [asdict(cost) for cost in costs[name]] for name in (TODAY.name, peer)}
-    goal = _GOALS.get((row.load, row.connections))
-    if goal is None or peer != _GOALS_AGAINST:
+    if peer != PREVIOUS_NUMBER:
         return Line(what, measured, data=data)
-    is_met = statistics.median(core_ratios) >= goal
-    return Line(what, measured, f">= {goal:g} for each core", is_met, data)
+    is_met = statistics.median(core_ratios) >= _GOAL
+    return Line(what, measured, f">= {_GOAL:g} for each core", is_met, data)
 
 
 def make_figure(costs_by_row: Mapping[Row, Costs], missing: Sequence[str] = ()) -> Figure:
@@ -201,7 +191,6 @@ def parse_options(arguments: Sequence[str] | None = None) -> tuple[Plan, Path | 
     parser.add_argument("--sizes", nargs="+", type=int, choices=_SITES, help="members in a cluster")
     parser.add_argument("--rounds", type=int, help="samples of each server in each row")
     parser.add_argument("--seconds", type=float, help="the length of one sample")
-    parser.add_argument("--release", choices=_COMMITS, help="by default the previous release")
     options = parser.parse_args(arguments)
     values = {field.name: getattr(options, field.name) for field in fields(Plan)}
     given = {name: value for name, value in values.items() if value is not None}

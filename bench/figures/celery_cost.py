@@ -1,4 +1,4 @@
-"""Measure what real Celery workers cost a member, beside release 0.11.
+"""Measure what real Celery workers cost a member, beside the previous release.
 
     python -m bench.figures.celery_cost [--quick]
 
@@ -14,22 +14,20 @@ member's processor time, divided by the release's.
 
 from __future__ import annotations
 
-import statistics
 import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from bench.figures.figure import Figure, Line, main
+from bench.figures.figure import Figure, main
 from bench.figures.queues import Broker, count_rate
-from bench.figures.releases import Pair, Values, line
+from bench.figures.releases import Values, line
 from bench.pairs import take_turns
 from bench.peers.base import cpu_seconds
 from bench.peers.standalone_members import TODAY, run_members
-from harness.releases.library import FIRST_WITH_PAUSES, Library, build
+from harness.releases.library import PREVIOUS, Library, build
 
 _PROCESSES: Final = 4
 _FLOW_PAUSE_SECONDS: Final = 0.005
@@ -74,22 +72,17 @@ def start_version(
     return partial(_run_round, broker, member.find_process().pid, tasks)
 
 
-def _judge(what: str, pairs: list[Pair], key: str, goal: float) -> Line:
-    ratio = statistics.median(new[key] / old[key] for old, new in pairs)
-    return replace(line(what, pairs, key), goal=f"≥ {goal:g}", met=ratio >= goal)
-
-
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both versions in turn."""
     pair_count, tasks = (1, 100) if quick else (8, 1200)
-    release = build(FIRST_WITH_PAUSES)
+    release = build(PREVIOUS)
     with ExitStack() as stack:
         versions = [start_version(stack, directory, library, tasks) for library in (release, TODAY)]
         pairs = [(old, new) for old, new in take_turns(versions, pair_count)]
     unit = "tasks for each second of the member's processor"
     lines = [
-        _judge(f"a drain: {unit}", pairs, "drain", 1.3),
-        _judge(f"a steady flow: {unit}", pairs, "flow", 1.1),
+        line(f"a drain: {unit}", pairs, "drain"),
+        line(f"a steady flow: {unit}", pairs, "flow"),
         line(f"lone tasks: {unit}", pairs, "lone"),
         line("a drain: tasks for each second of the clock", pairs, "rate"),
     ]

@@ -1,4 +1,4 @@
-"""Compare two calls of Django's cache with release 0.8: the first, and one after a quiet spell.
+"""Compare the first call of Django's cache, and one after a pause, with the previous release's.
 
     python -m bench.figures.cold_calls [--quick]
 
@@ -10,7 +10,6 @@ processor time of the caller, with all its threads. A quick run has six pairs of
 
 from __future__ import annotations
 
-import statistics
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
@@ -22,10 +21,9 @@ from bench.figures.figure import Figure, Line, format_median, main, spread
 from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.standalone_members import TODAY, Member, run_members
 from bench.peers.timed_callers import run_caller
-from harness.releases.library import FIRST_WITH_REVOCATIONS, build
+from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER, build
 
 _QUIET_SECONDS: Final = 18.0
-"""Release 0.8 closes an idle connection after 15 s."""
 _READERS: Final = 6
 """Each follower gets a read every 6 s. With one every 5 s, it would keep its read lease."""
 
@@ -41,15 +39,14 @@ def _take_turns(callers: dict[str, LineProcess], call: str, number: int, pause: 
     return pair
 
 
-def _line(what: str, pairs: Sequence[_Pair], goal: float) -> Line:
+def _line(what: str, pairs: Sequence[_Pair]) -> Line:
     ratios = [pair["new"] / pair["old"] for pair in pairs]
     new_ms = [pair["new"] for pair in pairs]
     old_ms = [pair["old"] for pair in pairs]
     measured = (
         f"{spread(ratios, 'x', 2)}: {format_median(new_ms)} against {format_median(old_ms)} ms"
     )
-    is_met = statistics.median(ratios) <= goal
-    return Line(what, measured, f"≤ {goal:g}", is_met, {"new_ms": new_ms, "old_ms": old_ms})
+    return Line(what, measured, data={"new_ms": new_ms, "old_ms": old_ms})
 
 
 def _count_local_reads(members: Iterable[Member]) -> float:
@@ -67,7 +64,7 @@ def _read_after_pauses(all_callers: Sequence[dict[str, LineProcess]], rounds: in
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Start the callers in turn, and then let some read in turn, evenly spread over each pause."""
-    libraries = {"old": build(FIRST_WITH_REVOCATIONS), "new": TODAY}
+    libraries = {"old": build(PREVIOUS), "new": TODAY}
     with ExitStack() as stack:
         followers = {
             side: stack.enter_context(run_members(3, directory, library))[1:]
@@ -91,10 +88,10 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         if _count_local_reads(chain(*followers.values())) > local_reads:
             raise FailedSampleError("a host has read locally, so it was not quiet")
     lines = [
-        _line("the first use in a process", first_uses, 0.75),
-        _line("a read after a quiet spell", reads, 0.6),
+        _line("the first use in a process", first_uses),
+        _line("a read after a quiet spell", reads),
     ]
-    return Figure("Cold calls of Django's cache, against release 0.8", lines)
+    return Figure(f"Cold calls of Django's cache, against release {PREVIOUS_NUMBER}", lines)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
     python -m bench.figures.locks_and_jobs [--release] [--only TEXT]
 
 Each row has a new cluster of three processes, with disks and default settings, as plain Python.
-`--release` measures the last release with format 1 instead of today's code. A step that does not
+`--release` measures the previous release instead of today's code. A step that does not
 end within a minute is given up, and its row says how far it came.
 """
 
@@ -27,7 +27,7 @@ from typing import Any, Final
 from bench.figures.figure import Figure, Line, main, spread
 from bench.peers.base import LineProcess, wait_until
 from harness.releases.clusters import APPLICATIONS
-from harness.releases.library import LAST_WITH_FORMAT_1, ROOT, Library, build
+from harness.releases.library import PREVIOUS, ROOT, Library, build
 from harness.servers.ports import free_ports
 from rafthttp.http import new_secret, write_secret
 from rafthttp.member.membership.form_cluster import SECRET_FILE
@@ -350,5 +350,5 @@ if __name__ == "__main__":
     parser.add_argument("--release", action="store_true")
     parser.add_argument("--only", default="")
     given, sys.argv[1:] = parser.parse_known_args()
-    chosen = build(LAST_WITH_FORMAT_1) if given.release else TODAY
+    chosen = build(PREVIOUS) if given.release else TODAY
     main(partial(measure, library=chosen, only=given.only))

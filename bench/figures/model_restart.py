@@ -1,8 +1,8 @@
-"""Compare today's code with release 0.8: the processor time of a restart with a million models.
+"""Compare the processor time of a restart with a million models with the previous release's.
 
     python -m bench.figures.model_restart [--quick]
 
-Release 0.8 writes a snapshot of pydantic models. Each version then starts from a copy of that data
+The release writes a snapshot of pydantic models. Each version then starts from a copy of that data
 directory, until its first linearizable read. The versions take turns, and each goes first in every
 other pair. A quick run has one pair, and 20,000 models.
 """
@@ -11,9 +11,7 @@ from __future__ import annotations
 
 import json
 import shutil
-import statistics
 import tempfile
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -21,9 +19,8 @@ from bench.figures.figure import Figure, main
 from bench.figures.releases import Pair, Values, line
 from bench.peers.standalone_members import TODAY
 from harness.processes.program import Program
-from harness.releases.library import FIRST_WITH_REVOCATIONS, Library, build
+from harness.releases.library import PREVIOUS, Library, build
 
-_RATIO_GOAL: Final = 0.55
 _PROCESS_SECONDS: Final = 300.0
 
 
@@ -45,7 +42,7 @@ def _restart(library: Library, filled: Path, count: int) -> Values:
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both versions in turn."""
     count, rounds = (20_000, 1) if quick else (1_000_000, 3)
-    old = build(FIRST_WITH_REVOCATIONS)
+    old = build(PREVIOUS)
     pairs: list[Pair] = []
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as root:
         filled = Path(root, "filled")
@@ -54,12 +51,9 @@ def measure(quick: bool, directory: Path | None) -> Figure:
             order = (TODAY, old) if number % 2 else (old, TODAY)
             times = {library: _restart(library, filled, count) for library in order}
             pairs.append((times[old], times[TODAY]))
-    ratio = statistics.median(new["cpu_ms"] / before["cpu_ms"] for before, new in pairs)
     what = f"a restart with {count:,} pydantic models, processor time"
-    measured = replace(
-        line(what, pairs, "cpu_ms"), goal=f"≤ {_RATIO_GOAL}", met=ratio <= _RATIO_GOAL
-    )
-    return Figure("A restart with models, against release 0.8", [measured])
+    measured = line(what, pairs, "cpu_ms")
+    return Figure(f"A restart with models, against release {old.name}", [measured])
 
 
 if __name__ == "__main__":

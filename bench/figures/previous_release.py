@@ -31,7 +31,7 @@ from bench.pairs import running, take_turns
 from bench.peers import members
 from bench.peers.base import Cluster, LineProcess, Load, sample
 from bench.peers.standalone_members import TODAY, run_members
-from harness.releases.library import RELEASES, Library, build
+from harness.releases.library import PREVIOUS, Library, build
 
 PAIRS: Final = 6
 _TASKS: Final = 400
@@ -151,7 +151,7 @@ _PARTS: Final = {
 
 def measure(quick: bool, directory: Path | None, parts: Sequence[str] = tuple(_PARTS)) -> Figure:
     """Measure both versions in turn under each load."""
-    release = build(RELEASES[-1])
+    release = build(PREVIOUS)
     count = 1 if quick else PAIRS
     lines: list[Line] = []
     for part in parts:

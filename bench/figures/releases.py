@@ -1,4 +1,4 @@
-"""Compare today's code with release 0.3: the rate of commands, a clean stop, and the next start.
+"""Compare the rate of commands, a clean stop and the next start with the previous release's.
 
     python -m bench.figures.releases [--quick]
 
@@ -6,8 +6,7 @@ Each run is a new process (`bench.peers.release_node`) with a sole voter on disk
 The versions take turns, and each goes first in every other pair. A ratio is today's value divided
 by the release's, and the median of those of the pairs.
 
-Each version writes its own data directory, with a thousand commands. Release 0.3 takes no snapshot
-at a stop, so it either replays them all, or has a snapshot that was requested. Both are measured.
+Each version writes its own data directory, with a thousand commands.
 A start lasts from the creation of the `Node` to the answer to a query, without Python's own start.
 One command precedes each stop. A quick run has 20,000 items in place of a million.
 """
@@ -24,11 +23,10 @@ from typing import Final, TypeAlias
 from bench.figures.figure import Figure, Line, main
 from bench.peers.release_node import CALLERS
 from harness.processes.program import Program
-from harness.releases.library import LAST_WITH_FORMAT_2, ROOT, Library, build
+from harness.releases.library import PREVIOUS, ROOT, Library, build
 
 _PROCESS_SECONDS: Final = 300.0
 _TIME_UNITS: Final = {"ms": "ms", "us": "µs"}
-_FILLS: Final = {"fill": "0.3 has only its log", "fill-and-snapshot": "0.3 has a snapshot"}
 
 Values: TypeAlias = dict[str, float]
 Pair: TypeAlias = tuple[Values, Values]
@@ -50,7 +48,7 @@ def _pair(
 
 
 def line(what: str, pairs: Sequence[Pair], key: str, goal: str = "") -> Line:
-    """Return the line for one value of the runs. The goal is `≥ 1`, `≥ 0.9`, `≤ 1` or none."""
+    """Return the line for one value of the runs. The goal is `≥ 0.9` or none."""
     old, new = ([pair[side][key] for pair in pairs] for side in (0, 1))
     ratios = [after / before for before, after in zip(old, new, strict=True)]
     ratio = statistics.median(ratios)
@@ -59,7 +57,7 @@ def line(what: str, pairs: Sequence[Pair], key: str, goal: str = "") -> Line:
         f"{ratio:.2f} x ({min(ratios):.2f}-{max(ratios):.2f}, n={len(ratios)}):"
         f" {statistics.median(new):,.0f} against {statistics.median(old):,.0f} {unit}"
     )
-    is_met = {"≥ 1": ratio >= 1, "≥ 0.9": ratio >= 0.9, "≤ 1": ratio <= 1, "": None}[goal]
+    is_met = {"≥ 0.9": ratio >= 0.9, "": None}[goal]
     return Line(what, measured, goal, is_met, {"unit": unit, "old": old, "new": new})
 
 
@@ -67,21 +65,20 @@ def _rates(libraries: Sequence[Library], root: Path, quick: bool) -> Iterator[Li
     runs, seconds = (1, 0.2) if quick else (8, 1.5)
     pairs = [_pair(libraries, root / f"rates-{one}", one, "rates", seconds) for one in range(runs)]
     for callers in CALLERS:
-        yield line(f"commands, {callers} at a time", pairs, f"rate_{callers}", "≥ 1")
+        yield line(f"commands, {callers} at a time", pairs, f"rate_{callers}", "≥ 0.9")
 
 
 def _restarts(libraries: Sequence[Library], root: Path, items: int, runs: int) -> Iterator[Line]:
-    for fill, text in _FILLS.items():
-        directory = root / f"{fill}-{items}"
-        _pair(libraries, directory, 0, fill, items)
-        pairs = [_pair(libraries, directory, one, "restart", items) for one in range(runs)]
-        yield line(f"start to the first read, {items:,} items; {text}", pairs, "start_ms", "≤ 1")
-        yield line(f"clean stop, {items:,} items; {text}", pairs, "stop_ms")
+    directory = root / f"restarts-{items}"
+    _pair(libraries, directory, 0, "fill", items)
+    pairs = [_pair(libraries, directory, one, "restart", items) for one in range(runs)]
+    yield line(f"start to the first read, {items:,} items", pairs, "start_ms")
+    yield line(f"clean stop, {items:,} items", pairs, "stop_ms")
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both versions in turn."""
-    libraries = release, _ = build(LAST_WITH_FORMAT_2), Library("today", ROOT / "src")
+    libraries = release, _ = build(PREVIOUS), Library("today", ROOT / "src")
     runs_by_items = {1000: 1, 20_000: 1} if quick else {1000: 8, 1_000_000: 4}
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name:
         lines = list(_rates(libraries, Path(name), quick))

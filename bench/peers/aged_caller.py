@@ -1,4 +1,4 @@
-"""Time `set` and local reads in a full namespace, with any release from 0.7 on.
+"""Time `set` and local reads in a full namespace, with the package that this process imports.
 
     python -m bench.peers.aged_caller ADDRESS KEY_FILE
 
@@ -17,7 +17,6 @@ from typing import Final
 
 from bench.peers.aged_loads import LIMIT_BYTES, draw_mixed_size
 from rafthttp import Client
-from rafthttp.client.settings import ListedMembers
 
 _TURNOVER_KEYS: Final = 2000
 _READ_KEYS: Final = 1000
@@ -61,7 +60,6 @@ class _Caller:
 
 
 if __name__ == "__main__":
-    # As the adapters do, to find the local socket. The `Client` of 0.7 takes no URL.
-    caller = _Caller(Client(ListedMembers([sys.argv[1]]), key_file=sys.argv[2]))
+    caller = _Caller(Client(f"rafthttp://{sys.argv[1]}", key_file=sys.argv[2]))
     for line in sys.stdin:
         print(json.dumps(caller.measure(json.loads(line)["seconds"])), flush=True)

@@ -91,13 +91,15 @@ class Stores:
         fence = await send(operations.Join(consumer, "benchmark", 60))
         (figures,) = await self._ask(calls.read_stats(queue))
         fetches = [queue] * figures.waiting
-        await send(operations.Work(consumer, fence, 1, None, [], fetches, leaves=False))
+        await send(operations.Update(consumer, fence, 1, None, [], fetches, False, 1, False, False))
         held: list[operations.Received] = []
         while len(held) < len(fetches):
             receive = operations.Receive(consumer, fence, held[-1].number if held else 0)
             held += await send(receive, list[operations.Received])
-        failures = [(delivery.number, delivery.message, "dead", 0, "failed") for delivery in held]
-        await send(operations.Work(consumer, fence, 2, None, failures, [], leaves=True))
+        failures = [
+            operations.Settlement(one.number, one.message, "dead", 0, "failed") for one in held
+        ]
+        await send(operations.Update(consumer, fence, 2, None, failures, [], True, 1, False, False))
 
     async def _publish(self, topic: str) -> None:
         history_bytes = 2 * ring.SIZE_BYTES_MAX  # with the reserve

@@ -1,7 +1,7 @@
 """A process that holds and awaits locks for `bench.figures.locks_and_jobs`: a member, or clients.
 
 Each line of its input names a method of `Worker` and has its arguments. The environment has the
-settings. It runs with today's code and with earlier releases. Its times are those of
+settings. It runs with today's code and the previous release. Its times are those of
 `time.monotonic`, which all processes of a machine share.
 """
 

@@ -1,4 +1,4 @@
-"""Fill a member with pydantic models, or start it from them. Any release from 0.8 on runs this.
+"""Fill a member with pydantic models, or start it from them. The previous release runs this, too.
 
     python -m bench.peers.model_node DIRECTORY COUNT {fill,restart}
 

@@ -1,10 +1,10 @@
 """One life of a sole voter, with the package that this process imports and default settings.
 
     python -m bench.peers.release_node DIRECTORY rates SECONDS
-    python -m bench.peers.release_node DIRECTORY fill|fill-and-snapshot ITEMS
+    python -m bench.peers.release_node DIRECTORY fill ITEMS
     python -m bench.peers.release_node DIRECTORY restart ITEMS
 
-It uses only what every release since 0.3 has, and prints its measurements as JSON.
+It prints its measurements as JSON.
 """
 
 from __future__ import annotations
@@ -76,8 +76,6 @@ async def _live(directory: str, action: str, amount: float) -> dict[str, float]:
             for first in range(COMMANDS):
                 numbers = range(first, int(amount), COMMANDS)
                 await node.call(Items.put_many, {f"key/{one}": f"value {one}" for one in numbers})
-            if action == "fill-and-snapshot":
-                await node.raft.snapshot()
         begin = time.perf_counter()
     return found | {"stop_ms": (time.perf_counter() - begin) * 1e3}
 

@@ -1,4 +1,4 @@
-"""Time calls of Django's cache, with Redis or with any release from 0.8 on.
+"""Time calls of Django's cache, with Redis or with the raft-http that this process imports.
 
     python -m bench.peers.timed_cache_caller URL
 

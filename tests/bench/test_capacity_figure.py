@@ -13,13 +13,14 @@ from bench.peers.base import FailedSampleError, MissingPeerError
 from bench.peers.capacity_driver import VALUE, Cost, measure_cost, run_dialogues
 from bench.peers.seats import redis_program
 from bench.peers.standalone_members import TODAY
+from harness.releases.library import PREVIOUS_NUMBER
 from rafthttp import RaftError
 from rafthttp.http.streams.call_frames import NOT_DONE, frame
 
 only_linux = pytest.mark.skipif(sys.platform != "linux", reason="the driver needs epoll")
 
 COSTS = {
-    "0.10": [Cost(100, 150), Cost(100, 310), Cost(100, 3000)],
+    PREVIOUS_NUMBER: [Cost(100, 150), Cost(100, 310), Cost(100, 3000)],
     "today": [Cost(200, 100), Cost(300, 200), Cost(400, 1000)],
     "Redis": [Cost(1000, 10), Cost(1000, 40), Cost(1000, 50)],
 }
@@ -34,12 +35,10 @@ def test_a_ratio_compares_samples_of_the_same_round():
     assert figure.table[1] == ["`set`, one member", "64", "300", "200", "1.6", "0.10"]
 
 
-@pytest.mark.parametrize(
-    ("row", "is_met"),
-    [(Row("set", 1, 64), False), (Row("task", 3, 64), True), (Row("set", 1, 8), None)],
-)
-def test_only_the_ratio_to_the_release_has_a_goal(row, is_met):
-    assert [line.met for line in make_figure({row: COSTS}).lines] == [is_met, None]
+@pytest.mark.parametrize(("release_us", "is_met"), [(190, True), (180, False)])
+def test_only_the_ratio_to_the_release_has_a_goal(release_us, is_met):
+    costs = COSTS | {PREVIOUS_NUMBER: 3 * [Cost(100, release_us)]}
+    assert [line.met for line in make_figure({Row("set", 1, 64): costs}).lines] == [is_met, None]
 
 
 def test_options_change_only_their_part_of_the_plan():
@@ -121,7 +120,7 @@ def test_a_tiny_run_compares_every_load_with_the_release_and_its_peer(tmp_path):
     figure = measure_plan(plan, tmp_path)
     has_etcd = shutil.which("etcd") is not None
     peers = [line.what.rpartition(" against ")[2] for line in figure.lines]
-    assert peers.count(plan.release) == len(LOADS)
+    assert peers.count(PREVIOUS_NUMBER) == len(LOADS)
     assert peers.count("Redis") == len(LOADS) - 1
     assert peers.count("etcd") == int(has_etcd)
     assert figure.missing == ([] if has_etcd else ["etcd is not installed"])

@@ -1,13 +1,17 @@
-"""The comparison with 0.3 divides the values of neighbouring runs, and marks a missed goal."""
+"""A comparison of releases divides the values of neighbouring runs, and marks a missed goal."""
 
 import pytest
 
 from bench.figures.releases import line
 
 
-@pytest.mark.parametrize(("goal", "is_met"), [("≥ 1", True), ("≤ 1", False), ("", None)])
-def test_the_ratio_is_the_median_of_those_of_the_pairs(goal, is_met):
+def test_the_ratio_is_the_median_of_those_of_the_pairs():
     pairs = [({"start_ms": old}, {"start_ms": new}) for old, new in [(1, 2), (10, 30), (100, 5)]]
-    found = line("start", pairs, "start_ms", goal)
+    found = line("start", pairs, "start_ms")
     assert found.measured == "2.00 x (0.05-3.00, n=3): 5 against 10 ms"
-    assert found.met is is_met
+    assert found.met is None
+
+
+@pytest.mark.parametrize(("rate", "is_met"), [(90, True), (89, False)])
+def test_a_ratio_below_the_goal_is_marked(rate, is_met):
+    assert line("commands", [({"rate": 100}, {"rate": rate})], "rate", "≥ 0.9").met is is_met

@@ -20,9 +20,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
       # In the container, the checkout belongs to another user, and git would refuse to read it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: sh .github/fetch-previous-release.sh
       - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.15 and Helm with it
       - run: bash .ci/run ${{ inputs.arguments }}

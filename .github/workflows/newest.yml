@@ -19,8 +19,7 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0  # tests build the previous release from the history
+      - run: sh .github/fetch-previous-release.sh
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}

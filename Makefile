@@ -204,7 +204,7 @@ $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
 	$(PIP_INSTALL) --no-deps --target $(COMPILED) $(COMPILED_DIST)/*-cp3*.whl
 	@touch $@
 
-test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing and compat) with build/compiled
+test-compiled: compiled  ## run the quick tests in TESTS (interpreter, raft, support, state and testing) with build/compiled
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=$(COMPILED_DIST) RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \

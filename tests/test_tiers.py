@@ -14,8 +14,6 @@ from pathlib import Path
 import pytest
 
 from harness.processes.program import Program
-from harness.releases.library import NUMBERS, RELEASES
-from harness.suite.markers import read_journeys
 
 ROOT = Path(__file__).parents[1]
 TEST_FILES = set(ROOT.glob("tests/**/test_*.py"))
@@ -147,11 +145,6 @@ def test_the_help_names_each_tier():
     assert {"test", "test-cheap", "test-journeys", "wide", "soak"} <= set(
         re.findall(r"(?m)^\S+", text)
     )
-
-
-def test_the_journeys_upgrade_from_the_previous_release():
-    upgrades = [name for name in read_journeys() if name.startswith("tests/release/")]
-    assert set(re.findall(r"\d+\.\d+", " ".join(upgrades))) == {NUMBERS[RELEASES[-1]]}
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@
         leader.wait_ready()
 
     Hosts(tmp_path, [uwsgi(), gunicorn(app=DJANGO), single()])
-    Hosts(tmp_path, single(build(LAST_WITH_FORMAT_1)))  # a mixed cluster must begin like this
+    Hosts(tmp_path, single(build(PREVIOUS)))  # a mixed cluster must begin like this
     Hosts(tmp_path, supervised(granian(), listens=True))  # under `rafthttp member --listen`
     Hosts(tmp_path, runserver(), size=1, has_settings=False)  # no RAFTHTTP_ variable
     with Hosts(tmp_path, flask_run(), size=1, starts=False) as (host,):  # edit first, then start

@@ -19,7 +19,7 @@ from harness.kubernetes.images import (
 from harness.kubernetes.places import MEMORY, PROGRAMS
 from harness.pages.markdown import ROOT
 from harness.processes.program import Program
-from harness.releases.library import RELEASES, build
+from harness.releases.library import PREVIOUS, build
 from tools.helm import HELM_PACKAGE
 from tools.pins import pip_options
 from tools.pythons import install_from_conda_forge
@@ -112,7 +112,7 @@ def relocate_scripts(prefix: Path, new_prefix: str) -> None:
 def _install_releases() -> None:
     for release in (PREVIOUS_RELEASE, TODAYS_RELEASE):
         shutil.rmtree(release, ignore_errors=True)
-    shutil.copytree(build(RELEASES[-1]).source, PREVIOUS_RELEASE)
+    shutil.copytree(build(PREVIOUS).source, PREVIOUS_RELEASE)
     _run(
         *(sys.executable, "-m", "pip", "install", "--quiet", "--root-user-action=ignore"),
         *("--no-deps", "--no-build-isolation", "--no-compile", "--target", TODAYS_RELEASE, ROOT),

@@ -24,12 +24,13 @@ import httpx
 from harness.clocks.pace import Pace
 from harness.processes import preloads
 from harness.processes.program import Program
-from harness.releases.library import ROOT, STATE_VERSIONS, Library
+from harness.releases.library import ROOT, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.http import Administrator, dial_tcp, new_secret
+from rafthttp.state.builtin.versions import OLDEST_SERVED
 
 APPLICATIONS: Final = ROOT / "tests" / "release" / "applications"
 
@@ -39,7 +40,11 @@ DIFFERS: Final = "differs from"
 TOO_OLD: Final = f"version {ClusterState.version} of ClusterState is active"
 """Is in the error with which an earlier release stops once today's rules are active."""
 
-_UPGRADED: Final = f"version {ClusterState.version} of ClusterState. No member can go back"
+UPGRADED: Final = f"version {ClusterState.version} of ClusterState. No member can go back"
+"""Is in the log line that reports the activation of today's rules."""
+
+HAS_NEW_RULES: Final = ClusterState.version > OLDEST_SERVED
+"""Whether today's rules differ from those of the previous release."""
 
 _COMPARISON_SECONDS: Final = 3.0
 """A leader compares the copies once a second, at the entry that was its last a second before."""
@@ -79,7 +84,6 @@ class Cluster(ABC):
         self.servers: dict[str, Program] = {}
         self.acknowledged: list[Any] = []
         self._started: list[Program] = []
-        self._began_with_todays_rules = False
         self._secret = new_secret()
         self._secret_file = directory / "secret"
         self._secret_file.touch(0o600)
@@ -154,7 +158,6 @@ class Cluster(ABC):
         """Start or restart these members, by default all, and wait until they are up to date."""
         members = members or tuple(self.members)
         if not self._started:
-            self._began_with_todays_rules = STATE_VERSIONS.get(library.name) == ClusterState.version
             environment = library.environment(self.directory, APPLICATIONS)
             library.run(
                 environment, "forming", self.directory, *self.members, preloaded=preloads.FASTAPI
@@ -324,11 +327,14 @@ class Cluster(ABC):
         """Wait until all members write format 2, which they do once all run today's code."""
         wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
 
+    def is_upgraded(self) -> bool:
+        """Return whether today's rules have replaced those of the previous release."""
+        return bool(self.log_lines(UPGRADED))
+
     def wait_for_upgrade(self) -> None:
-        """Wait until today's rules are active. Each member takes a snapshot to show its format."""
-        if not self._began_with_todays_rules:
-            wait_until(lambda: self.log_lines(_UPGRADED), "the activation of today's rules")
-        wait_until(lambda: self.formats() == {3}, "the switch to format 3")
+        """Wait until today's rules are active, unless the previous release has the same ones."""
+        if HAS_NEW_RULES:
+            wait_until(self.is_upgraded, "the activation of today's rules")
 
     def formats(self) -> set[int]:
         """Return the formats in which the members write a backup now."""

@@ -228,5 +228,5 @@ def _git(commit: str, repository: Path, *arguments: str) -> bytes:
         cause = str(error)
     raise RuntimeError(
         f"cannot build the release {commit[:7]} from the git history of {repository}: {cause}."
-        " These tests need git and a whole clone; in a shallow one, run `git fetch --unshallow`"
+        f" If a shallow clone lacks the commit, run `git fetch --depth=1 origin {commit}`"
     )

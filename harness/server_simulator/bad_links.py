@@ -137,8 +137,8 @@ class LinkedHosts(SickHosts):
             raise InvariantError(f"blame: {overview.headline}")
 
 
-def _act_as_earlier_release(host: SickHost) -> None:
-    """Let a server neither ping nor make trials, as in Go and up to release 0.9."""
+def _act_as_go_member(host: SickHost) -> None:
+    """Let a server neither ping nor make trials, as a member in Go."""
 
     async def refuse(_body: bytes) -> ForwardResponse:
         return ForwardResponse(400, b"unknown operation")
@@ -211,7 +211,7 @@ async def _lost_without_witnesses(hosts: LinkedHosts, *, has_tls: bool) -> None:
     hosts.network.has_large_handshakes = has_tls
     if not has_tls:
         for host in hosts.others:
-            _act_as_earlier_release(host)
+            _act_as_go_member(host)
     hosts.narrow(hosts.leader)
     hosts.send(hosts.leader, LARGE_COMMAND)
     await hosts.write(hosts.others[0], 12, LARGE_COMMAND)
@@ -461,7 +461,7 @@ async def _port_closes_with_one_witness(hosts: LinkedHosts) -> None:
     await hosts.begin()
     witness, *earlier_hosts = hosts.others
     for host in earlier_hosts:
-        _act_as_earlier_release(host)
+        _act_as_go_member(host)
     hosts.network.close_port(hosts.leader.host, "refuses")
     await hosts.wait(10)
     await hosts.check_status("All servers are healthy", witness, f"host of {hosts.leader.id}")
@@ -526,7 +526,7 @@ async def _all_lose_large_packets(hosts: LinkedHosts, *, has_tls: bool) -> None:
 async def _earlier_followers(hosts: LinkedHosts) -> None:
     await hosts.begin()
     for host in hosts.others:
-        _act_as_earlier_release(host)
+        _act_as_go_member(host)
     await hosts.wait(10)
     hosts.check_elections(0)
 
@@ -539,7 +539,7 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "large calls are lost": _large_calls_are_lost,
     "large packets are lost": _large_packets_are_lost,
     "large packets are lost, with TLS": partial(_lost_without_witnesses, has_tls=True),
-    "large packets are lost, to earlier releases": partial(_lost_without_witnesses, has_tls=False),
+    "large packets are lost, to members in Go": partial(_lost_without_witnesses, has_tls=False),
     "leader is lost at 180 ms": partial(_distant_leader_is_lost, 0.18),
     "leader is lost at 300 ms": partial(_distant_leader_is_lost, 0.3),
     "streams open slowly": _streams_open_slowly,

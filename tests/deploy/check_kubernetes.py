@@ -25,7 +25,7 @@ from harness.kubernetes.places import LOGS
 from harness.kubernetes.stand_ins import Settings
 from harness.pages import ROOT, assert_shows, block
 from harness.processes.program import Program
-from harness.releases.library import NUMBERS, RELEASES
+from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER
 from rafthttp.version import VERSION
 
 CHART = "docs/how-to/operating/kubernetes.md"
@@ -41,7 +41,7 @@ KEY_VALUE_MANIFEST = "deploy/kubernetes/cluster.yaml"
 GUNICORN_MANIFEST = "deploy/gunicorn/kubernetes.yaml"
 SERVICE_URL = "rafthttp://rafthttp:8101"
 EUROS = {"name": "HAS_EUROS", "value": "1"}
-PREVIOUS_VERSION = f"{NUMBERS[RELEASES[-1]]}.0"
+PREVIOUS_VERSION = f"{PREVIOUS_NUMBER}.0"
 
 
 @pytest.fixture
@@ -97,6 +97,11 @@ def start_load(cluster, url=SERVICE_URL, **options):
 
 def upgrade(cluster):
     follow(cluster, block(CHART, "helm upgrade"))
+
+
+def stop_all_members(cluster):
+    stop = commands_of(block(REPAIR, "rafthttp deploy/helm -f values.yaml --set maintenance"))
+    cluster.run(f"{stop.strip()} --set allowDowntime=true")
 
 
 def refusal_of(cluster, flags):
@@ -205,6 +210,23 @@ class TestChart:
         assert members.images() == {NEXT_MEMBER_IMAGE}
         assert members.ready() == set(members.names(3))
         members.wait_until_complete()
+        load.assert_nothing_lost()
+
+    def test_stop_all_members_for_an_upgrade(self, start):
+        cluster = start()
+        set_values(cluster, image=PREVIOUS_MEMBER_IMAGE)
+        members = install(cluster)
+        assert versions(members) == {PREVIOUS_VERSION}
+        load = start_load(cluster)
+        back_up(cluster, load)
+        set_values(cluster, image=MEMBER_IMAGE)
+        with load.outage():
+            stop_all_members(cluster)
+            assert not members.ready()
+            assert members.images() == {MEMBER_IMAGE}
+            upgrade(cluster)
+        follow(cluster, block(CHART, "release wait"))
+        assert versions(members) == {VERSION}
         load.assert_nothing_lost()
 
     def test_roll_back_an_upgrade_whose_pod_does_not_start(self, start):
@@ -487,8 +509,7 @@ class TestRepairs:
         before_backup, until_backup = back_up(cluster, load)
         load.wait_for_progress()
         after_backup = load.names("parked") - until_backup
-        stop = commands_of(block(REPAIR, "rafthttp deploy/helm -f values.yaml --set maintenance"))
-        cluster.run(f"{stop.strip()} --set allowDowntime=true")
+        stop_all_members(cluster)
         for pod in members.names(3):
             cluster.run(f"kubectl exec {pod} -- mv /data/raft /data/before-restore")
         cluster.run("kubectl exec -i rafthttp-0 -- rafthttp restore - < backup.tar.gz")
@@ -525,7 +546,7 @@ def install_manifest(cluster, path=MANIFEST):
 
 
 def read_previous(path):
-    return Program.check_output(["git", "show", f"{RELEASES[-1]}:{path}"], cwd=ROOT, text=True)
+    return Program.check_output(["git", "show", f"{PREVIOUS}:{path}"], cwd=ROOT, text=True)
 
 
 def install_previous_release(cluster, path):

@@ -1,4 +1,4 @@
-"""The clients and commands of a release work with today's members, and the other way round.
+"""Clients and commands of the previous release work with today's members, and the other way round.
 
 `applications/shop_client.py` checks commands, queries, exceptions and locks.
 """
@@ -10,17 +10,6 @@ import pytest
 
 from harness.processes import preloads
 from harness.releases.clusters import KeyValueCluster, TypedCluster
-from harness.releases.library import (
-    FIRST_WITH_PAUSES,
-    FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
-    LAST_WITH_FORMAT_1,
-    LAST_WITH_FORMAT_2,
-    LAST_WITH_LARGE_SAMPLES,
-    build,
-    name_of,
-    releases_since,
-)
 from rafthttp import Client
 from rafthttp.version import VERSION
 
@@ -52,9 +41,7 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         assert fences == sorted(set(fences))
 
 
-@pytest.mark.parametrize("commit", releases_since(LAST_WITH_FORMAT_2), ids=name_of)
-def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp_path):
-    release = build(commit)
+def test_clients_and_members_of_both_versions_share_the_cache(release, today, tmp_path):
     with TypedCluster(tmp_path, 1, "theatre") as cluster:
         (member,) = cluster.members
         runs = map(str, itertools.count())
@@ -66,8 +53,7 @@ def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp
                 client.run(cluster.environment(client, member), "cache_client", next(runs))
 
 
-def test_busy_clients_and_members_with_and_without_tickets_work_together(today, tmp_path):
-    release = build(FIRST_WITH_PAUSES)
+def test_busy_clients_and_members_of_both_versions_work_together(release, today, tmp_path):
     with TypedCluster(tmp_path, 1) as cluster:
         (member,) = cluster.members
         for server, client in ((release, today), (today, release)):
@@ -93,26 +79,11 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
 
 
 @pytest.mark.gate
-@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES], ids=name_of)
-def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today, tmp_path):
-    with TypedCluster(tmp_path, 1) as cluster:
-        cluster.start(build(commit))
-        (member,) = cluster.members
-        output = today.run(cluster.environment(today, member), "busy_client")
-        assert output.count("no call stream to") == 1
-        assert len(cluster.log_lines("Unsupported upgrade request")) <= 1  # of uvicorn
-
-
-@pytest.mark.gate
-@pytest.mark.parametrize(
-    "commit", [FIRST_WITH_QUEUES, *releases_since(FIRST_WITH_REVOCATIONS)], ids=name_of
-)
 def test_a_client_stays_with_earlier_members_and_follows_their_new_cluster(
-    commit, tmp_path, monkeypatch, caplog
+    release, tmp_path, monkeypatch, caplog
 ):
     for name in ("own", "other"):
         (tmp_path / name).mkdir()
-    release = build(commit)
     with (
         TypedCluster(tmp_path / "own", 1, "theatre") as own,
         TypedCluster(tmp_path / "other", 1, "theatre") as other,

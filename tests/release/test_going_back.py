@@ -8,7 +8,6 @@ from functools import partial
 import pytest
 
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
@@ -82,6 +81,7 @@ def go_back_and_forth(office, today, old_library, changes):
         assert refused.wait(TIMEOUT_SECONDS) != 0
         assert "cannot go on with the state of its cluster" in refused.output()
     else:
+        office.wait_for_upgrade()
         office.check_refusal(old_library, last)
 
     office.edit(changes | COURIER)
@@ -94,15 +94,11 @@ def go_back_and_forth(office, today, old_library, changes):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_held_upgrade_of_the_library_can_go_back(today, tmp_path, size):
-    release = build(FIRST_WITH_QUEUES)
+def test_a_held_upgrade_of_the_library_can_go_back(release, today, tmp_path, size):
     with TypedCluster(tmp_path, size, "post_office") as office:
-        first = office.members[0]
         office.start(release)
         office.write(3)
-        with pytest.raises(AssertionError, match=r"without holds\. Nothing was held.*--data-dir"):
-            office.command_line(today, first, "release", "hold")
-        office.command_line(today, first, "release", "hold", "--data-dir", office.data_dir(first))
+        office.command_line(release, office.members[0], "release", "hold")
         go_back_and_forth(office, today, release, {})
 
 

@@ -1,21 +1,32 @@
-"""A cluster of a release is upgraded member by member, under writes and with rollbacks."""
+"""Members of the previous release are upgraded one by one, under writes and with rollbacks."""
 
 import pytest
 
 from harness.releases.clusters import KeyValueCluster, TypedCluster
-from harness.releases.library import FORMATS
 
 pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
-@pytest.mark.parametrize("kind", [TypedCluster, KeyValueCluster])
+class RawCluster(TypedCluster):
+    """Members that run `applications/raw_ledger.py`."""
+
+    def __init__(self, directory):
+        super().__init__(directory, module="raw_ledger")
+
+    def wait_for_upgrade(self):
+        """A raw `FSM` has no rules to activate."""
+
+    def _check_writes(self, state):
+        assert state == list(range(len(self.acknowledged)))
+        assert self.acknowledged == [number + 1 for number in state]
+
+
+@pytest.mark.parametrize("kind", [TypedCluster, KeyValueCluster, RawCluster])
 def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tmp_path):
     with kind(tmp_path) as cluster:
         first, second, third = cluster.members
         cluster.start(release)
         cluster.write()
-        formats = {FORMATS[release.name]}
-        assert cluster.formats() == formats
         with cluster.writing() as more_writes:
 
             def lead(member):
@@ -51,7 +62,7 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
 
             cluster.start(today, second)
             lead(third)
-            assert cluster.formats() == formats
+            assert not cluster.is_upgraded()
             cluster.start(today, third)  # the last old member stops while it leads
             lead(third)
             cluster.wait_for_upgrade()

@@ -1,4 +1,4 @@
-"""Three members go from release 0.9 through a split and a change of type, with calls under way."""
+"""One deployment brings raft-http, a split and a change of type, with calls under way."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_MARKS, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
@@ -22,8 +21,7 @@ def wait_for_bookings(client):
     assert client.running, client.output()
 
 
-def test_every_acknowledged_booking_is_stored_once_and_converted_once(today, tmp_path):
-    release = build(FIRST_WITH_MARKS)
+def test_every_acknowledged_booking_is_stored_once_and_converted_once(release, today, tmp_path):
     stop = tmp_path / "stop"
     keys = ["old", "new"]  # each client repeats one call with its name as the key
     with TypedCluster(tmp_path, module="hotel_server") as hotel, ThreadPoolExecutor(1) as pool:

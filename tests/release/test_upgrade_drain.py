@@ -7,7 +7,6 @@ from typing import NamedTuple
 import pytest
 
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_PAUSES, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
@@ -118,24 +117,18 @@ def test_only_the_runs_of_a_leader_that_is_killed_in_the_drain_repeat(today, tmp
         assert till.log_lines("no process has the task") == []
 
 
-def test_no_drain_begins_while_a_member_has_the_release_before_drains(today, tmp_path):
+def test_members_and_commands_of_both_versions_take_a_drain(release, today, tmp_path):
     with MailingCluster(tmp_path) as till:
-        first, second, last = till.members
-        till.start(build(FIRST_WITH_PAUSES))
+        first, _, last = till.members
+        till.start(release)
         till.start(today, first)
-        till.start(today, second)
-        causes = {first: "--drain needs raft-http 0.12", last: "raft-http, without drains"}
-        for leader, cause in causes.items():
-
-            def is_refused(leader=leader, cause=cause):
-                till.lead(leader)
-                code, text = till.drain(today, first)
-                assert code != 0, text
-                return cause in text
-
-            wait_until(is_refused, "a refusal that is not about an election")
-            till.write()
-        wait_until(lambda: len(till.noted_orders(first)) == 2, "tasks still run")
-        till.start(today, last)
-        till.wait_for_upgrade()
-        wait_until(lambda: till.drain(today, first)[0] == 0, "the drain")
+        for leader, library in ((first, release), (last, today)):
+            till.lead(leader)
+            till.write(3)
+            wait_until(lambda library=library: till.drain(library, first)[0] == 0, "the drain")
+            mailed = sorted(mail.order for mail in till.mails())
+            assert sorted(till.noted_orders(first)) == mailed, "each task that began has ended"
+            assert "no longer paused" in till.command_line(library, last, "release", "resume")
+        orders = list(range(len(till.acknowledged)))
+        wait_until(lambda: len(till.noted_orders(first)) >= len(orders), "all tasks end")
+        assert sorted(mail.order for mail in till.mails()) == orders

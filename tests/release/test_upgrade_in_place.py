@@ -7,12 +7,11 @@ import os
 import shutil
 import signal
 from dataclasses import replace
-from itertools import cycle
 
 import pytest
 
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
-from harness.releases.library import FIRST_WITH_QUEUES, Library, build, name_of, releases_since
+from harness.releases.library import Library
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
@@ -34,25 +33,14 @@ logging.warning("process %d has the library of %s", os.getpid(), library)
 """
 
 
-def list_cases():
-    """The previous release runs under every server, and each older one under one of them."""
-    *older, previous = releases_since(FIRST_WITH_QUEUES)
-    cases = list(zip(older, cycle(SERVERS)))
-    cases += [(previous, name) for name in SERVERS]
-    for commit, name in cases:
-        yield pytest.param((commit, SERVERS[name]), id=f"{name}-{name_of(commit)}")
-
-
-@pytest.fixture(params=list(list_cases()))
-def host(request, install_today, tmp_path):
-    """A host with one write, whose processes are of a release and whose files are today's."""
-    commit, server = request.param
-    release = build(commit)
+@pytest.fixture(params=SERVERS)
+def host(request, release, install_today, tmp_path):
+    """A host with one write, whose processes are of the release and whose files are today's."""
     installation = tmp_path / "site-packages"
     shutil.copytree(release.source, installation)
     with (installation / "rafthttp/__init__.py").open("a") as module:
         module.write(f"LIBRARY = {release.name!r}\n")
-    server = replace(server, library=Library("installed", installation))
+    server = replace(SERVERS[request.param], library=Library("installed", installation))
     with Hosts(tmp_path, server, size=1, starts=False) as (host,):
         (host.code / "manage.py").unlink()
         host.edit("shared.py", NODE, NODE + LOG_THE_LIBRARY)

@@ -14,7 +14,6 @@ import pytest
 from harness.processes import preloads
 from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, FORMATS, build
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -182,12 +181,12 @@ def test_locks_and_jobs_hold_during_a_rolling_upgrade(release, today, tmp_path):
         depot.check_killed_holders(third, doomed_old, heir=first)
         depot.restart(release, third)  # it applies what today's code wrote to remove its claims
         depot.check_all_goes_on(second, clients)
-        assert depot.formats() == {FORMATS[release.name]}
+        assert not depot.is_upgraded()
 
         depot.restart(today, third)
         depot.wait_for_upgrade()
         depot.check_all_goes_on(third, clients)
-        depot.check_many_waiters(old, 40)  # from 32 on, those of the release poll
+        depot.check_many_waiters(old, 70)
         depot.check_none_is_reported()
         depot.check_order("vault/old", old, 3)
         depot.check_order("vault/new", new, 3)
@@ -195,33 +194,24 @@ def test_locks_and_jobs_hold_during_a_rolling_upgrade(release, today, tmp_path):
         depot.check_journal()
 
 
-def test_a_lock_is_released_only_after_the_upgrade_and_an_old_client_learns_it(today, tmp_path):
+def test_an_operator_releases_a_lock_beside_old_members_and_an_old_client_learns_it(
+    release, today, tmp_path
+):
     def lock_command(*arguments):
         program = depot.spawn(today, first, "rafthttp", "lock", *arguments)
         wait_until(lambda: not program.running, "the command ends")
         return program.stop(), program.output()
 
-    release = build(FIRST_WITH_CONVERTERS)
     with Depot(tmp_path) as depot:
-        first, *others = depot.members
+        first = depot.members[0]
         depot.start(release)
         old = depot.start_client(release)
         depot.queue_up("vault", old, [old])
-        code, output = lock_command("release", "vault", "--yes")
-        assert code == 1, output
-        assert "Nothing was done. Upgrade all members first" in output
 
         # The holder's claim comes from a snapshot of the release.
         depot.restart(today, first)
         depot.lead(first)
         assert "vault" in lock_command("list")[1]
-        code, output = lock_command("release", "vault", "--yes")
-        assert code == 1, output
-        assert "not all members know it yet. Nothing was done" in output
-
-        for member in others:
-            depot.restart(today, member)
-        depot.wait_for_upgrade()
         assert "can no longer renew vault" in lock_command("release", "vault", "--yes")[1]
         depot.restart(today, first)
         wait_until(lambda: "label" in depot.notes("vault")[-1], "the waiter has its turn")

@@ -7,7 +7,6 @@ import httpx
 import pytest
 
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, FIRST_WITH_PAUSES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
@@ -85,33 +84,7 @@ def test_every_acknowledged_order_is_exact_after_a_paused_release(restart, today
         print(f"\n{restart.__name__}: {seconds:.1f} s from the pause to the end of `release wait`")
 
 
-def test_a_member_from_before_pauses_prevents_a_pause_and_is_named(today, tmp_path):
-    with TillCluster(tmp_path) as till:
-        first, second, last = till.members
-        till.start(build(FIRST_WITH_CONVERTERS))
-        till.start(today, first)
-        till.start(today, second)
-        for leader in (first, last):
-            till.lead(leader)
-
-            def refusal():
-                code, text = till.release(today, first, "pause")
-                assert code != 0, text
-                return text if "runs an earlier release of raft-http" in text else None
-
-            text = wait_until(refusal, "a refusal that is not about an election")
-            assert "is not paused" in text or "Nothing was paused" in text
-            assert "n3 runs" in text or f"{last} runs" in text
-            till.write()
-        till.start(today, last)
-        till.wait_for_upgrade()
-        till.pause(today, first)
-        assert "no longer paused" in till.command_line(today, first, "release", "resume")
-        till.write()
-
-
-def test_a_cluster_with_members_of_0_11_takes_a_pause_from_either_command_line(today, tmp_path):
-    release = build(FIRST_WITH_PAUSES)
+def test_members_of_both_versions_take_a_pause_from_either_command_line(release, today, tmp_path):
     with TillCluster(tmp_path) as till:
         first, _, last = till.members
         till.start(release)

@@ -6,7 +6,7 @@ Each web application has these routes:
     GET  /metrics      those of the host's member
 
 With LOCAL_READS=0, the adapters get their switch. With REFRESH_AFTER, all caches get that option.
-Otherwise they have their defaults, and earlier releases can run them.
+Otherwise they have their defaults.
 """
 
 import functools
@@ -20,6 +20,7 @@ from django.core.cache import cache
 from shared import node
 
 from rafthttp import Client, RaftError
+from rafthttp.contrib.cachelib import Cache
 
 SECRET_KEY = "only for tests"
 SWITCH = {"local_reads": False} if os.environ.get("LOCAL_READS") == "0" else {}
@@ -44,16 +45,9 @@ settings.configure(
 )
 
 
-def open_cachelib():
-    """Import this adapter only when it is used, because release 0.3 lacks it."""
-    from rafthttp.contrib.cachelib import Cache
-
-    return Cache(SECRET_KEY, **ARGUMENTS)
-
-
 CACHES = {
     "django": lambda: cache,
-    "cachelib": functools.cache(open_cachelib),
+    "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **ARGUMENTS)),
     "client": functools.cache(
         lambda: Client(node).cache.namespace("own", local_reads=True, **REFRESH)
     ),

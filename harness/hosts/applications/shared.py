@@ -1,4 +1,4 @@
-"""The state and the node of all three applications. Releases 0.2 and 0.3 run this module, too.
+"""The state and the node of all three applications. The previous release runs this module, too.
 
 Each application has these routes, and answers with JSON:
 

@@ -15,7 +15,7 @@ import pytest
 from harness.hosts.servers import TODAY
 from harness.processes.program import Program
 from harness.releases import large_writes
-from harness.releases.library import FIRST_WITH_CONVERTERS, build
+from harness.releases.library import PREVIOUS, build
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 from rafthttp import form_cluster
@@ -71,7 +71,7 @@ def members(directory, count):
 def test_all_large_writes_of_earlier_clients_are_stored(
     tmp_path, count, kind, route, clients, size, peak_mib_max
 ):
-    library = build(FIRST_WITH_CONVERTERS)
+    library = build(PREVIOUS)
     environment = library.environment(tmp_path) | {"RAFTHTTP_SECRET_FILE": str(tmp_path / "secret")}
     with members(tmp_path, count) as pids:
         # Of three members, this one usually forwards: a frozen leader is replaced.

@@ -16,7 +16,7 @@ import psutil
 import pytest
 
 from harness.hosts import DJANGO, FASTAPI, FLASK, Hosts, gunicorn, paused, single, uvicorn, uwsgi
-from harness.releases.library import LAST_WITH_FORMAT_1, build
+from harness.releases.library import PREVIOUS, build
 from harness.servers.client_streams import ClientStream, client_layer
 from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
@@ -389,9 +389,8 @@ def test_three_hosts_form_write_and_leave_no_process(tmp_path, name):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", ["sync", "httptools-uvloop"])
-def test_a_member_of_the_last_release_leads_and_follows(tmp_path, name):
-    with Hosts(tmp_path, single(build(LAST_WITH_FORMAT_1))) as hosts:
-        hosts[0].call("note_run", 0)  # the first command needs the same program on all members
+def test_a_member_of_the_previous_release_leads_and_follows(tmp_path, name):
+    with Hosts(tmp_path, single(build(PREVIOUS))) as hosts:
         for host in hosts.others(hosts[0]):
             host.stop()
             host.start(with_two_workers(SERVERS[name]))

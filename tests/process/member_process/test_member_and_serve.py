@@ -66,9 +66,7 @@ def test_the_flags_outlive_a_reload_and_every_line_is_json(terminal, tmp_path):
 def test_an_empty_serve_stays_out_and_a_member_takes_its_place(terminal):
     start_member(terminal).stop()
     start_member(terminal, PAIR)
-    for flags in (PAIR, "--data-dir ~/other --join 127.0.0.1:8101"):
-        refusal = read_refusal(terminal.start(f"{SERVE} {flags}"))
-        assert "run `rafthttp member --listen" in refusal
+    assert "run `rafthttp member --listen" in read_refusal(terminal.start(f"{SERVE} {PAIR}"))
     assert "1 of 1 voters healthy" in terminal.run("$ rafthttp status")
     terminal.start(f"{SERVE.replace('serve', 'member')} {PAIR}")
     terminal.ready("127.0.0.1:8102")

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import Hosts, Server, gunicorn, supervised, uvicorn
-from harness.releases.library import FIRST_WITH_QUEUES, build
+from harness.releases.library import PREVIOUS, build
 from harness.waiting import wait_until
 from rafthttp.host.place.processes import Reaction, reaction_to
 
@@ -93,9 +93,9 @@ def test_a_member_that_a_worker_has_started_stays_if_the_new_code_does_not_fit(h
     assert (host.member(), host.read()) == (member, ["a long text"])
 
 
-def test_the_code_is_also_tried_on_a_member_of_an_earlier_release(host):
+def test_the_code_is_also_tried_on_a_member_of_the_previous_release(host):
     new_library = host.server.library.source
-    earlier = replace(host.server, library=build(FIRST_WITH_QUEUES))
+    earlier = replace(host.server, library=build(PREVIOUS))
     member, _ = start_and_write(host, earlier)
     (host.code / "rafthttp").symlink_to(new_library / "rafthttp")
     host.edit("shared.py", FIELD, "    pids: list[int]\n")

@@ -7,7 +7,7 @@ import pytest
 
 from harness.hosts import is_running
 from harness.pages import Terminal, block
-from harness.releases.library import FIRST_WITH_QUEUES, build
+from harness.releases.library import PREVIOUS, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 
@@ -33,9 +33,9 @@ def terminal(tmp_path):
         yield terminal
 
 
-@pytest.fixture(params=["today", "0.6"])
+@pytest.fixture(params=["today", "previous"])
 def release_variable(request):
-    return "" if request.param == "today" else f"PYTHONPATH={build(FIRST_WITH_QUEUES).source}"
+    return "" if request.param == "today" else f"PYTHONPATH={build(PREVIOUS).source}"
 
 
 def start(terminal, command):

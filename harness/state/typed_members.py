@@ -6,12 +6,13 @@ import io
 from collections.abc import Callable
 from typing import Any
 
+from harness.state.format1_writer import encode_call
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.legacy.format1.rules import old_schema
 from rafthttp.raft.types import LogType
 from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.replica.active_rules import encode_activation
-from rafthttp.state.replica.format1_rules import old_schema
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.trial import TrialOrder, TrialResult, try_activation
 
@@ -95,7 +96,7 @@ class Members:
     ) -> Any:
         """Call a command or a query through a copy."""
         fsm = caller.fsm
-        method, entry = fsm.encode(function, args, kwargs)
+        method, entry = encode_call(fsm, function, args, kwargs)
         answer = fsm.answer_query(method, entry) if method.is_query else self.apply(entry)
         return fsm.result(method, answer)
 

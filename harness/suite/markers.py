@@ -20,7 +20,7 @@ _VARYING: Final = (
     "tests/state/encoding/",
     "tests/state/replica/test_new_parts.py",
     "tests/state/replica/test_snapshots.py",
-    "tests/state/format1/",
+    "tests/legacy/format1/",
     "tests/features/jobs/test_jobs_calls.py",
     "tests/http/outgoing/test_dial.py",
     "tests/http/streams/test_websocket_frames",

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from harness.state.format1_writer import encode_call
 from harness.state.typed_members import format_1_activation
 from rafthttp import Log, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
@@ -38,7 +39,7 @@ def apply(fsm: TypedFSM[Prices], index: int, entry: bytes) -> None:
 
 
 def call(fsm: TypedFSM[Prices], index: int, function: Any, *args: Any) -> None:
-    apply(fsm, index, fsm.encode(function, args, {})[1])
+    apply(fsm, index, encode_call(fsm, function, args, {})[1])
 
 
 @pytest.mark.parametrize("format_number", [1, 2])

@@ -16,7 +16,7 @@ from rafthttp.admin.dump.names import PresentNames
 from rafthttp.admin.dump.stored import StoredReader, tagged_trees, with_custom_json
 from rafthttp.raft.errors import RaftHttpError, describe_error
 from rafthttp.state.encoding.schema import Description, Schema, descriptions_in
-from rafthttp.state.format1.unusual_values import decode_unusual
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.snapshots import (
     _CHECKED_MAGIC,
@@ -186,7 +186,7 @@ def _skip_head(source: BinaryIO) -> bytes:
 
 
 def _read_format_1(data: Data) -> Any:
-    return decode_unusual(bytes(data), Any)
+    return load_legacy("format1.unusual_values").decode_unusual(bytes(data), Any)
 
 
 @contextmanager

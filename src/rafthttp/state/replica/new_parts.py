@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rafthttp.state.encoding.schema import Schema
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.values.annotations.names import FIELDS
@@ -114,8 +115,7 @@ def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttribu
             kind: new.difference(removed.get(kind, ())) for kind, new in table.new_parts.items()
         }
     else:
-        from rafthttp.state.replica.format1_fields import old_fields
-
+        old_fields = load_legacy("format1.fields").old_fields
         active = list(schema.fields["object"])
         parts = old_fields(rules.machine._definition).new_parts(schema.fields)
     return active, resettable(table, parts)

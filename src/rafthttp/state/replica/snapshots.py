@@ -27,7 +27,7 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.encoding.schema import Schemas
-from rafthttp.state.format1.on_demand import importing_format_1
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.capture import Captured, capture, field_error
@@ -203,9 +203,7 @@ def read_snapshot(
                 rules, own_pieces = _for_program(program, known[number], pieces)
                 _read_fields(rules, own_pieces, values[number], magic == _CHECKED_MAGIC)
             else:
-                with importing_format_1():
-                    from rafthttp.state.replica.format1_fields import old_fields
-
+                old_fields = load_legacy("format1.fields").old_fields
                 old_fields(machines[number]._definition).decode(pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
             if is_library and magic == _CHECKED_MAGIC:

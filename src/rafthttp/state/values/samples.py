@@ -167,7 +167,7 @@ def _ends_if_long(value: Any) -> tuple[Any, ...] | None:
 
 
 def old_sample(table: ClassTable, value: Any) -> bytes:
-    """Encode the newest items of one field, as members do up to version 3 of `ClusterState`."""
+    """Encode a field's newest items: at a first activation, and up to `ClusterState` 3."""
     waiting, found = [value], list[Any]()
     for one in islice(waiting, _OLD_VALUES_MAX):
         label, keys, items = opened(table, one)

@@ -20,6 +20,7 @@ from pydantic import (
     field_validator,
 )
 
+from harness.state.format1_writer import encode_call
 from harness.state.typed_members import Members
 from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
 from rafthttp.state.encoding.methods import head_of
@@ -137,16 +138,12 @@ def change_format(members):
 
 
 @pytest.mark.slow
-def test_a_value_that_format_1_changes_is_logged_and_is_exact_after_the_change(caplog):
+def test_a_value_that_format_1_has_changed_stays_so_and_later_ones_are_exact():
     members = Members(Bank, format_number=1)
     at = PAST.astimezone(timezone(timedelta(hours=2)))
     assert members.call(Bank.note, PAST) == PAST
-    assert not caplog.text
-    with pytest.raises(VersionError, match="not kept exactly"):
-        members.first.fsm.encode(Bank.note, (at,), {}, is_exact=True)
     assert members.call(Bank.note, at).utcoffset() == timedelta(0)
-    assert "Bank.note().at is not kept exactly until all members" in caplog.text
-    _, under_way = members.first.fsm.encode(Bank.note, (PAST,), {})
+    _, under_way = encode_call(members.first.fsm, Bank.note, (PAST,), {})
     change_format(members)
     members.apply(under_way)
     assert members.call(Bank.note, at).utcoffset() == timedelta(hours=2)
@@ -157,17 +154,10 @@ def test_a_value_that_format_1_changes_is_logged_and_is_exact_after_the_change(c
 
 
 @pytest.mark.slow
-def test_what_only_format_2_knows_waits_for_it():
+def test_a_field_that_only_format_2_knows_gets_into_no_snapshot_before_it():
     members = Members(Bank, MoreBank, format_number=1)
     members.members.reverse()
     members.call(MoreBank.note, PAST)
-    for function, *args in (
-        (MoreBank.forget, deque()),
-        (MoreBank.note, PAST, 0, deque()),
-        (MoreBank.note, PAST, 1 << 70),
-    ):
-        with pytest.raises(VersionError, match="Nothing was done"):
-            members.call(function, *args)
     assert members.first.restarted(Bank).state.times == [PAST]
     members.call(MoreBank.note, PAST, 5)
     with pytest.raises(TypeError, match="the field recent of MoreBank can only be stored once"):
@@ -199,6 +189,12 @@ def test_an_entry_of_format_2_is_refused_after_an_old_backup_was_restored():
     with pytest.raises(Exception, match="nothing was done"):
         members.first.fsm.result(method, members.apply(under_way))
     assert members.first.state.times == []
+
+
+def test_no_call_is_written_in_format_1():
+    fsm = Members(Bank, format_number=1).first.fsm
+    with pytest.raises(VersionError, match="not upgraded yet, and nothing was done"):
+        fsm.encode(Bank.note, (PAST,), {})
 
 
 def test_the_first_entry_of_a_new_cluster_does_not_change_the_format_of_an_old_one():
@@ -261,7 +257,7 @@ class Purse(StateMachine):
 def test_a_call_that_is_under_way_during_the_change_is_answered_in_format_1():
     members = Members(Purse, format_number=1)
     fsm = members.first.fsm
-    small, large = (fsm.encode(Purse.draw, (amount,), {})[1] for amount in (2, 9))
+    small, large = (encode_call(fsm, Purse.draw, (amount,), {})[1] for amount in (2, 9))
     members.apply(fsm.activation())
     assert fsm.rules.is_format_2
     assert msgspec.msgpack.decode(members.apply(small)) == [0, -2]
@@ -283,5 +279,5 @@ def test_a_result_lacks_the_attributes_that_are_not_active():
 
     earlier = printer()
     members = Members(earlier, printer(("note", str, "")), format_number=1)
-    answer = members.apply(members.first.fsm.encode(earlier.issue, (), {})[1])
+    answer = members.apply(encode_call(members.first.fsm, earlier.issue, (), {})[1])
     assert msgspec.msgpack.decode(answer) == [0, {"number": 7}]

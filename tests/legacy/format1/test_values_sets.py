@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pydantic
 import pytest
 
-from rafthttp.state.format1.values import has_type
+from rafthttp.legacy.format1.values import has_type
 
 
 @dataclass

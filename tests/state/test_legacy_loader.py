@@ -1,10 +1,11 @@
-"""Format 1 is loaded only where it is met, and a copy stops if it cannot be loaded then."""
+"""The code for old data is loaded only where they are met, and a copy stops if that fails."""
 
 import sys
 
 import pytest
 
 from harness.processes.program import Program
+from harness.state.format1_writer import encode_call
 from harness.state.typed_members import Member, Members
 from rafthttp import ReplicaFailedError, StateMachine, command
 
@@ -27,7 +28,7 @@ async def main():
             await node.raft.snapshot()
 
 asyncio.run(main())
-print(*sorted(name for name in sys.modules if "format1" in name or "format_change" in name))
+print(*sorted(name for name in sys.modules if name.startswith("rafthttp.legacy")))
 """
 
 
@@ -40,24 +41,24 @@ class Counter(StateMachine):
 
 
 @pytest.mark.slow
-def test_a_new_cluster_loads_nothing_of_format_1(tmp_path):
+def test_a_new_cluster_loads_no_code_for_old_data(tmp_path):
     line = [sys.executable, "-c", NEW_CLUSTER, str(tmp_path)]
     done = Program.run(line, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert done.stdout.split() == ["rafthttp.state.format1", "rafthttp.state.format1.on_demand"]
+    assert done.stdout.split() == []
 
 
 @pytest.mark.parametrize("occasion", ["activation", "call", "snapshot"])
 def test_a_copy_stops_if_an_installation_has_taken_format_1_away(occasion, monkeypatch):
     old = Members(Counter, format_number=1)
-    _, call = old.first.fsm.encode(Counter.add, (1,), {})
+    _, call = encode_call(old.first.fsm, Counter.add, (1,), {})
     snapshot = old.first.snapshot()
     meet_format_1 = {
         "activation": old.replayed,
         "call": lambda: Members(Counter).apply(call),
         "snapshot": lambda: Member(Counter).fsm.restore(snapshot),
     }[occasion]
-    for name in ("format1_rules", "format1_fields"):
-        monkeypatch.setitem(sys.modules, f"rafthttp.state.replica.{name}", None)
+    for name in ("rules", "fields"):
+        monkeypatch.setitem(sys.modules, f"rafthttp.legacy.format1.{name}", None)
     with pytest.raises(ReplicaFailedError, match="restart the process"):
         meet_format_1()

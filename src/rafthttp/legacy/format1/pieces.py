@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from rafthttp.state.format1.unusual_values import encode_piece
+from rafthttp.legacy.format1.unusual_values import encode_piece
 from rafthttp.state.values.packing import SCALARS
 
 _ITEMS_MAX: Final = 10_000

@@ -12,16 +12,16 @@ import msgspec
 from msgspec.msgpack import decode
 from msgspec.structs import astuple
 
+from rafthttp.legacy.format1.fields import old_fields
+from rafthttp.legacy.format1.methods import RESULT, old_method
+from rafthttp.legacy.format1.shapes import aligned, changed_defaults, reduced, why_unfit
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
 from rafthttp.state.encoding.schema import Schema
-from rafthttp.state.format1.methods import RESULT, old_method
-from rafthttp.state.format1.shapes import aligned, changed_defaults, reduced, why_unfit
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.capture import Captured
-from rafthttp.state.replica.format1_fields import old_fields
 from rafthttp.state.replica.rules import (
     ACTIVATE,
     Rules,

@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field, RootModel
 from harness.state.typed_members import Members
 from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
-from rafthttp.state.format1.unusual_values import decode_unusual
+from rafthttp.legacy.format1.unusual_values import decode_unusual
 from rafthttp.state.values.conversion import ENCODER
 
 HUGE = 1 << 64

@@ -12,7 +12,7 @@ import pytest
 from msgspec.msgpack import decode
 from pydantic import BaseModel, Field
 
-from rafthttp.state.format1.shapes import (
+from rafthttp.legacy.format1.shapes import (
     describe,
     first_difference,
     reduced,

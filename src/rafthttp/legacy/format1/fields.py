@@ -10,12 +10,12 @@ from typing import Any, Final
 import msgspec
 from msgspec.inspect import type_info
 
+from rafthttp.legacy.format1.methods import can_describe
+from rafthttp.legacy.format1.pieces import can_split, capture
+from rafthttp.legacy.format1.shapes import describe_object, new_attributes, reduced
+from rafthttp.legacy.format1.unusual_values import decode_unusual, encode_piece
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.schema import Shape
-from rafthttp.state.format1.methods import can_describe
-from rafthttp.state.format1.pieces import can_split, capture
-from rafthttp.state.format1.shapes import describe_object, new_attributes, reduced
-from rafthttp.state.format1.unusual_values import decode_unusual, encode_piece
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.capture import Captured, check_unused, field_error
 from rafthttp.state.values.conversion import ENCODER, make_decoder

@@ -12,11 +12,11 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
+from rafthttp.legacy.format1.shapes import describe, describe_object
+from rafthttp.legacy.format1.unusual_values import decode_unusual
+from rafthttp.legacy.format1.values import has_type
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import RETURN, Method, struct_default
-from rafthttp.state.format1.shapes import describe, describe_object
-from rafthttp.state.format1.unusual_values import decode_unusual
-from rafthttp.state.format1.values import has_type
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import UnreadableError

@@ -130,7 +130,9 @@ def serve_in_turn(seconds_each):
 
 
 def make_work():
-    work = operations.Work(records.CLAIM_PREFIX + "a", 1, 1, None, [], ["queue"], False)
+    work = operations.Update(
+        records.CLAIM_PREFIX + "a", 1, 1, None, [], ["queue"], False, 1, False, False
+    )
     return SendableUse(calls.QueueCall(work, int | None))
 
 

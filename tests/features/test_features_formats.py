@@ -101,7 +101,7 @@ def test_a_snapshot_of_version_6_is_restored():
         (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
         (Peek("n", ["k"]), ["peek", "n", ["k"]]),
         (Census("n"), ["census", "n"]),
-        (ReadCounts({"n": Tally(1, 2, 3, 4, 5)}, []), [{"n": [1, 2, 3, 4, 5]}, [], {}]),
+        (ReadCounts({"n": Tally(1, 2, 3, 4, 5)}, [], {}), [{"n": [1, 2, 3, 4, 5]}, [], {}]),
         (ReadCounts({}, [], {"n": ["k"]}), [{}, [], {"n": ["k"]}]),
         (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
         (locks.Renew(7), ["renew", 7]),
@@ -230,13 +230,3 @@ async def test_an_overview_of_an_fsm_has_the_same_fields():
         overview = msgspec.json.encode(await node.overview())
     assert overview.endswith(b',"locks":null,"stale_warning":null,"cache":null,"queues":null}')
     assert b'],"jobs":null,"locks"' in overview
-
-
-def test_a_request_of_an_earlier_client_lacks_the_time_of_its_call():
-    earlier = UseCache(b"op", None, True, 7, call_seconds=None)
-    assert (
-        msgspec.msgpack.decode(
-            msgspec.msgpack.encode(["usecache", b"op", None, True, 7]), type=UseCache
-        )
-        == earlier
-    )

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import httpx
 import pytest
 
-from harness.releases.library import NUMBERS, build, name_of
+from harness.releases.library import PREVIOUS, build
 from harness.servers.table import TlsFiles
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.http import Handler, Layer, Listener, dial_tls
@@ -17,10 +17,7 @@ GO = {"User-Agent": "Go-http-client/1.1"}
 
 JOINER = """
 import asyncio, ssl, sys
-try:
-    from rafthttp.http import Handler, Layer, dial_tls
-except ImportError:  # release 0.1
-    from rafthttp import Handler, Layer, dial_tls
+from rafthttp.http import Handler, Layer, dial_tls
 
 async def main(follower, ca, cert, key):
     context = ssl.create_default_context(cafile=ca)
@@ -104,9 +101,8 @@ async def test_a_layer_needs_only_its_dial_function_for_tls_as_in_go(tls):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", NUMBERS, ids=name_of)
-async def test_an_earlier_release_joins_and_leaves_through_a_follower(tls, tmp_path, commit):
-    release = build(commit)
+async def test_the_previous_release_joins_and_leaves_through_a_follower(tls, tmp_path):
+    release = build(PREVIOUS)
     (tmp_path / "joiner.py").write_text(JOINER)
     environment = release.environment(tmp_path, tmp_path)
     files = [tls[name] for name in ("ca", "cert", "key")]

@@ -25,7 +25,7 @@ from starlette.routing import Route
 
 from harness.servers.ports import free_ports
 from harness.waiting import until
-from rafthttp import AsyncClient, Client, ConfigError, Node, RaftHttpError, StateMachine, cli, http
+from rafthttp import AsyncClient, Client, ConfigError, Node, RaftHttpError, cli, http
 from rafthttp.admin import admin_app
 from rafthttp.contrib import cachelib, channels, flask_caching, limits
 from rafthttp.contrib.celery.backend import Backend
@@ -157,7 +157,6 @@ WRONG_SETTINGS = {
     "limits": lambda: limits.Storage(WITH_LOGIN, password=SECRET),
     "async limits": lambda: limits.AsyncStorage(WITH_LOGIN, password=SECRET),
     "Node": lambda: Node(members=[REDIS]),
-    "Node of 0.1": lambda: Node("n1", "127.0.0.1:1", fsm=StateMachine, token=SECRET, join=[REDIS]),
     "Layer": lambda: http.Layer("/raft", REDIS, http.Handler(), http.dial_tcp()),
     "Identity": lambda: http.Identity("n1", [SECRET], trust=["nowhere"]),
     "new secrets": lambda: setattr(http.Identity("n1", [SECRET]), "secrets", [SECRET, "short"]),
@@ -172,7 +171,6 @@ WRONG_SETTINGS = {
 }
 
 
-@pytest.mark.filterwarnings("ignore:Node.* is deprecated")
 @pytest.mark.parametrize("name", WRONG_SETTINGS)
 def test_a_wrong_setting_shows_no_secret(name, leaks):
     with pytest.raises((ConfigError, ValueError, ImproperlyConfigured, FileExistsError)) as raised:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
 import threading
-from contextlib import closing
 from typing import BinaryIO
 
 import pytest
 
-from rafthttp import FSM, BytesSnapshot, ConfigError, Log, Node
+from rafthttp import FSM, BytesSnapshot, ConfigError, Log
 from rafthttp.member.given_state import INITIAL_STATE_SIZE_BYTES_MAX, SavedInitialState
 
 
@@ -77,35 +75,3 @@ async def test_the_state_is_not_captured_on_the_event_loop() -> None:
     await SavedInitialState(Watched()).enter()
     assert len(threads) == 1
     assert threads[0] is not threading.current_thread()
-
-
-@pytest.mark.parametrize("needs", ["the loop", "its thread"])
-async def test_a_node_starts_again_if_its_snapshot_needs_the_event_loop(needs: str) -> None:
-    class Bound(Value):
-        def snapshot(self) -> BytesSnapshot:
-            if needs == "the loop":
-                asyncio.get_running_loop()
-            else:
-                database.execute("SELECT 1")
-            return super().snapshot()
-
-    fsm = Bound()
-    node = Node(fsm)
-    with closing(sqlite3.connect(":memory:")) as database:
-        for _ in range(2):
-            async with node:
-                assert fsm.value == b"initial"
-                await node.apply(b"of a run")
-
-
-async def test_a_state_that_is_too_large_is_not_captured_again_on_the_event_loop() -> None:
-    class Large(Value):
-        captures = 0
-
-        def snapshot(self) -> BytesSnapshot:
-            self.captures += 1
-            return super().snapshot()
-
-    fsm = Large(bytes(INITIAL_STATE_SIZE_BYTES_MAX + 1))
-    await SavedInitialState(fsm).enter()
-    assert fsm.captures == 1

@@ -241,9 +241,9 @@ async def test_a_bad_report_ends_only_its_connection(listener, directory, caplog
         for report in [
             (1 << 20).to_bytes(4),  # only the length of a large one
             framed("no report"),
-            framed(ReadCounts({"n" * 201: Tally()}, [])),
-            framed(ReadCounts({"name": Tally()}, [])).replace(b"name", b"\xff" * 4),
-            framed(ReadCounts({"pages": Tally(hits=-1)}, [])),
+            framed(ReadCounts({"n" * 201: Tally()}, [], {})),
+            framed(ReadCounts({"name": Tally()}, [], {})).replace(b"name", b"\xff" * 4),
+            framed(ReadCounts({"pages": Tally(hits=-1)}, [], {})),
             framed([{}, [["clear", "pages"]]]),
         ]:
             with connect(directory) as sock:
@@ -267,7 +267,7 @@ async def test_the_reports_of_all_readers_get_a_fifth_of_the_members_time(monkey
         assert (len(report.tallies), len(report.lacking)) == (1000, 256)
 
     tallies = {str(number): Tally() for number in range(1001)}
-    body = framed(ReadCounts(tallies, [Fetch("pages", ["key"])] * 257))[4:]
+    body = framed(ReadCounts(tallies, [Fetch("pages", ["key"])] * 257, {}))[4:]
     pacer = link.ReportPacer()
     await asyncio.gather(*(pacer.handle(body, handle) for _ in range(3)))
     assert handled_at == pytest.approx([0, 4, 8])

@@ -316,8 +316,8 @@ class FullQueues(Work):
             self._delivered.add(_name_of(delivery.body))
             self._check_mark(_name_of(delivery.body), revoked, is_marked=delivery.is_revoked)
             self.hosts.seen["revoked delivery"] += delivery.is_revoked
-        failures = [(delivery.number, delivery.message, "dead", 0, "") for delivery in deliveries]
-        await send(operations.Work(consumer, fence, 2, None, failures, [], leaves=True))
+        failures = [operations.Settlement(one.number, one.message, "dead") for one in deliveries]
+        await send(operations.Update(consumer, fence, 2, None, failures, [], True, 1, False, False))
 
     def _check_mark(self, name: str, revoked: set[str], *, is_marked: bool) -> None:
         if is_marked and name not in self._maybe_revoked:

@@ -215,7 +215,7 @@ class OwnHost:
         """Return what the member says of its cluster, or raise `ForwardError`."""
         if (running := self._process.running) is not None:
             return running.membership.cluster_view()
-        return await self._socket.ask_view(seconds) or NAMELESS
+        return await self._socket.ask_view(seconds)
 
     def is_in_vain(self, seconds: float) -> bool:
         """Return whether to give up, after no member has listened anywhere for so long."""
@@ -233,9 +233,9 @@ class OwnHost:
         """Stop watching the member."""
         self._socket.close()
 
-    async def _admit(self, view: ClusterView | None) -> None:
+    async def _admit(self, view: ClusterView) -> None:
         """Check the member's cluster. A test's node hides the real one, and is always used."""
-        self._cluster.admit(LOCAL, view if view is not None and self.is_real else NAMELESS)
+        self._cluster.admit(LOCAL, view if self.is_real else NAMELESS)
 
     def _note_memory(self, memory: object) -> None:
         """Notice a new state. It gives the same fences again, so no lock of the old one counts."""

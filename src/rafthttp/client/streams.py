@@ -41,7 +41,7 @@ _PAUSE_SECONDS: Final = 2.0
 """The pause after a failed handshake. It doubles up to `_PAUSE_SECONDS_MAX`."""
 
 _REFUSED_PAUSE_SECONDS: Final = 60.0
-"""The least pause after a refusal: the member is of an earlier release, or behind a proxy."""
+"""The least pause after a refusal: a proxy in front of the member may allow no stream."""
 
 _PAUSE_SECONDS_MAX: Final = 600.0
 

@@ -1,4 +1,4 @@
-"""Requests with which a client tries a member. They write nothing. Release 0.2 answers 400."""
+"""Requests with which a client tries a member. They write nothing."""
 
 from typing import Final
 

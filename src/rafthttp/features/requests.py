@@ -33,14 +33,14 @@ class Use(TaggedRequest, frozen=True):
         request_id: lets a change be applied once; None for a read.
         is_stale: whether a read may be answered from a copy that is behind.
         after: the log index that such a copy must have. With None, the client knows no indexes,
-            and gets none with an answer. Earlier releases ignore this field.
+            and gets none with an answer.
         call_seconds: how long the member may take to replicate a large change, once it has found
-            a leader. Earlier releases ignore this field.
+            a leader.
         trace: only a request to the queues has one. It stands here to keep its position.
         seconds_left: how long the member may hold a change (`held_commands.py`). With None, the
-            client cannot resume it. Earlier releases ignore this field.
+            client cannot resume it.
         answer_bytes_max: a read with a larger answer is refused, because the client's link is
-            busy. Earlier releases ignore this field.
+            busy.
         subject: the feature in a sentence, such as "the cache".
         decoder: checks and decodes `operation`.
     """

@@ -124,9 +124,6 @@ class Decision(NamedTuple):
     reason: str
 
 
-SPARES_LOOP: Final = Decision(ProcessRole.WORKER, "calls of an adapter may block its event loop")
-
-
 def decide(facts: Facts) -> Decision:
     """Return the role of a process.
 
@@ -188,7 +185,7 @@ def _decide_with_copy(facts: Facts) -> Decision:
     if caller is ProgramKind.WEB_SERVER and facts.workers:
         return Decision(ProcessRole.WORKER, "a web server runs it, and the node has workers")
     if caller is ProgramKind.WEB_SERVER and facts.workers is None and blocks_loop:
-        return SPARES_LOOP
+        return Decision(ProcessRole.WORKER, "calls of an adapter may block its event loop")
     if caller is ProgramKind.SCRIPT and facts.workers and facts.finds_member:
         return Decision(ProcessRole.GUEST, "it is no web server, and a member process runs")
     if facts.data_dir and (facts.is_reserved or facts.finds_member):

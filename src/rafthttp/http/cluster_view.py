@@ -20,8 +20,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     Attributes:
         cluster_id: None until the member has formed or joined a cluster. It is empty if the member
             knows no id, as after a join through a leader in Go.
-        leaderless_seconds: For so long the member has known no leader; 0 while it knows one. Up to
-            release 0.8, it is None.
+        leaderless_seconds: For so long the member has known no leader; 0 while it knows one. It is
+            None if that is not known.
     """
 
     cluster_id: str | None

@@ -162,7 +162,7 @@ class Layer:
         """Open a stream for forwarded commands and reads. Otherwise like `dial`.
 
         Raises:
-            NoCallStreamError: The member runs Go or an earlier version; use `forward`.
+            NoCallStreamError: The member runs Go, and has no call streams; use `forward`.
         """
         timeout = seconds_of(timeout, "timeout")
         return await self.spares.dial(StreamTarget(address, QUERY, peer_id), timeout)

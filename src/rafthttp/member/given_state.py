@@ -14,8 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ConfigError, describe_error
-from rafthttp.raft.fsm import FSM, FSMSnapshot
-from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.fsm import FSM
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import ReadIndex, Replicate, StateCalls
 from rafthttp.state.changes import Changes
@@ -145,7 +144,9 @@ class SavedInitialState:
         """
         if self.saved is None and self._failure is None:
             try:
-                self.saved = await _save_state(self._fsm)
+                self.saved = await asyncio.to_thread(
+                    _call_application, lambda: _serialize(self._fsm)
+                )
             except Exception as error:  # noqa: BLE001 - the application's; raised at a second start
                 self._failure = error
             return
@@ -184,34 +185,8 @@ def _call_application(call: Callable[[], _T]) -> _T:
         raise RuntimeError(describe_error(error)) from error
 
 
-async def _save_state(fsm: FSM) -> bytes:
-    """Return the state's bytes. If `FSM.snapshot` fails on a thread, try it on the event loop.
-
-    Up to release 0.7, a start called it only on the event loop, and programs may rely on that.
-    """
-    saved = await asyncio.to_thread(_call_application, lambda: _capture_and_serialize(fsm))
-    if saved is not None:
-        return saved
-    snapshot = _call_application(fsm.snapshot)
-    worker = Worker("rafthttp-persist")  # unlike a pool, it also runs a call that is cancelled
-    try:
-        return await worker.call(_serialize, snapshot)
-    finally:
-        worker.finish()
-        if worker.start_error is not None:
-            snapshot.release()
-
-
-def _capture_and_serialize(fsm: FSM) -> bytes | None:
-    """Return the state's bytes, or None if this thread cannot capture the state."""
-    try:
-        snapshot = _call_application(fsm.snapshot)
-    except Exception:  # noqa: BLE001 - the application's; the second attempt reports a lasting one
-        return None
-    return _serialize(snapshot)
-
-
-def _serialize(snapshot: FSMSnapshot) -> bytes:
+def _serialize(fsm: FSM) -> bytes:
+    snapshot = fsm.snapshot()
     buffer = _BoundedBuffer()
     try:
         snapshot.persist(buffer)

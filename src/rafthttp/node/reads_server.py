@@ -50,7 +50,8 @@ def offer_table(
     """Serve readers until the member stops, or log why it cannot."""
     holder = None if parts.features is None else parts.features[CacheFeature].holder
     identity = parts.handler.identity
-    if identity is None or connections.authorize not in (None, allow_everybody):
+    assert identity is not None, "a node has one"
+    if connections.authorize not in (None, allow_everybody):
         cause = "it has authorize=, which cannot check a read from shared memory"
     elif tls is not None and tls.cert is not None and tls.ca is not None:
         cause = "its clients need certificates, which a read from shared memory cannot show"

@@ -2,6 +2,7 @@
 
 import pytest
 from msgspec import msgpack
+from msgspec.structs import astuple
 
 from harness.queues.queue_copy import QueueCopy
 from rafthttp import Node
@@ -51,7 +52,7 @@ def test_no_trace_is_stored_until_its_version_is_active():
 
 
 @pytest.mark.parametrize("plain", [PUT, Timely(7, PUT)])
-def test_a_client_sends_the_operation_that_earlier_members_know(plain):
+def test_a_client_sends_the_trace_beside_its_operation(plain):
     traced = with_trace(plain, "trace")
     request = UseQueues.of(calls.QueueCall(traced, int), None)
     assert (request.operation, request.trace) == (operations.encode(plain), "trace")
@@ -66,11 +67,13 @@ async def test_only_a_consumer_that_asks_gets_the_trace():
 
         await node._ask(traced_put("trace"))
         fence = await ask(operations.Join("consumer/a", "n1", 60.0))
-        await ask(operations.Work("consumer/a", fence, 1, ({"q": 0}, 1), [], [], False))
+        await ask(
+            operations.Update("consumer/a", fence, 1, ({"q": 0}, 1), [], [], False, 1, False, False)
+        )
         (plain,) = await ask(operations.Receive("consumer/a", fence, 0), list)
         (traced,) = await ask(operations.ReceiveTraced("consumer/a", fence, 0), list)
-    assert plain[1:] == [1, "q", b"body", 0, 0, 1]
-    assert operations.Received(*traced) == operations.Received(*plain, trace="trace")
+    assert operations.Received(*plain) == operations.Received(plain[0], 1, "q", b"body", 0, 0, 1)
+    assert traced == [*astuple(operations.Received(*plain))[:-1], "trace"]
 
 
 async def test_a_repeated_request_with_another_trace_is_the_same_request():

@@ -1,4 +1,4 @@
-"""Listeners and marks in virtual time, with a member that is slow, cut off, or of release 0.6."""
+"""Listeners and marks in virtual time, with a member that is slow or cut off."""
 
 import asyncio
 import random
@@ -18,9 +18,8 @@ CLOCK_AHEAD_SECONDS = 10**6
 
 
 class Member:
-    def __init__(self, tasks, is_old):
+    def __init__(self, tasks):
         self.ring = ring.Ring(0)
-        self.is_old = is_old
         self.lag = lambda _heard: 0.01
         self.is_reachable = asyncio.Event()
         self.is_reachable.set()
@@ -39,10 +38,10 @@ class Member:
         heard = ring.BroadcastBatch(self.ring.last, 0, {}, [])
         for _ in range(0 if after is None else 20):
             heard = self.ring.after(after, topics)
-            if heard.broadcasts or (ring.AT_ONCE in (topics or ()) and not self.is_old):
+            if heard.broadcasts or ring.AT_ONCE in (topics or ()):
                 break
             await asyncio.sleep(0.05)
-        heard.now_ns = None if self.is_old else self.now_ns()
+        heard.now_ns = self.now_ns()
         await asyncio.sleep(self.lag(heard))
         await self.is_reachable.wait()
         return heard
@@ -55,23 +54,22 @@ class Member:
 
 
 @asynccontextmanager
-async def open_member(is_old=False):
+async def open_member():
     tasks = BackgroundTasks("a test")
-    yield Member(tasks, is_old)
+    yield Member(tasks)
     await tasks.close()
 
 
 @pytest.mark.slow
 @pytest.mark.varying
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize(("seed", "topic_count"), [(0, 1), (1, 3), (2, 10), (3, 200)])
 @in_virtual_time
-async def test_each_listener_gets_all_behind_its_start_once(seed, topic_count, is_old, monkeypatch):
+async def test_each_listener_gets_all_behind_its_start_once(seed, topic_count, monkeypatch):
     monkeypatch.setattr(ring, "ANSWER_BYTES", 20)
     monkeypatch.setattr(listeners, "_DELIVERIES_MAX", 3)
     rng = random.Random(seed)
     sent, listening = {}, []
-    async with open_member(is_old) as member:
+    async with open_member() as member:
         member.lag = lambda _: rng.uniform(0, 0.05)
         for _ in range(150):
             topic = str(rng.randrange(topic_count))

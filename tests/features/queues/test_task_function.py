@@ -42,9 +42,10 @@ async def test_a_task_passes_for_its_function():
     assert await mock.create_autospec(receipt, return_value=2)(1) == 2
 
 
-def test_a_function_that_is_declared_after_its_definition_is_returned_itself():
-    assert Node(StateMachine).task(remind) is remind
-    assert Node(StateMachine).task(attempts=2)(remind) is remind
+def test_a_function_that_is_declared_after_its_definition_equals_its_task():
+    task = Node(StateMachine).task(remind)
+    assert task == remind
+    assert pickle.loads(pickle.dumps(task)) is remind
 
 
 def test_a_task_is_copied_compared_and_bound_like_its_function():

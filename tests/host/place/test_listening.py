@@ -56,7 +56,7 @@ def check_moved_socket(place):
     assert not list(place.directory.iterdir())
 
 
-def test_in_an_ordinary_directory_the_socket_is_where_earlier_releases_look(place):
+def test_in_an_ordinary_directory_the_socket_is_among_the_data(place):
     place.socket.write_text("left by a member that was killed in a shared folder")
     with listen_at(place), socket.socket(socket.AF_UNIX) as sock:
         assert sock.connect_ex(str(place.data_dir / "member.sock")) == 0

@@ -173,7 +173,7 @@ async def test_outsiders_can_neither_join_nor_remove_nor_forward(node: ServedNod
                 ("PUT", "op=apply"),
                 ("PUT", "op=receipt"),
                 ("PUT", "op=transfer"),
-                ("PUT", "op=backup"),
+                ("PUT", "op=snapshot.wait"),
             ):
                 proof = () if identity is None else identity.sign_request(run_id, method, query)
                 fields = (("Host", "a"), ("Authorization", "Bearer a-clients-token"), *proof)

@@ -178,7 +178,7 @@ def test_an_answer_without_a_read_index_is_a_forward_error(body: bytes) -> None:
         messages.decode_index(LEADER, body)
 
 
-def test_an_error_has_the_bytes_of_earlier_releases_for_members_and_for_workers() -> None:
+def test_an_error_has_its_bytes_for_members_and_for_workers() -> None:
     error = messages.ForwardRefusedError("no", leader=Leader("n1", "a:1"))
     assert messages.encode_answers([error, errors.LockLostError("no")]) == (
         b"\x92\x01\x92\x95\x02\xb4DifferentLeaderError\xa2no\xa8definite\x92\xa2n1\xa3a:1"
@@ -196,7 +196,7 @@ def test_an_answer_cannot_name_a_class_that_only_workers_know() -> None:
     assert (type(got), got.outcome) == (errors.ForwardError, Outcome.UNKNOWN)
 
 
-def test_a_paused_error_is_an_overloaded_error_with_a_field_that_earlier_releases_ignore() -> None:
+def test_a_paused_error_is_an_overloaded_error_with_a_third_field() -> None:
     def encode(kind: type[errors.OverloadedError]) -> bytes:
         return messages.encode_answers(
             [errors.OverloadedError("full"), kind("paused", outcome=Outcome.UNKNOWN)]

@@ -18,7 +18,7 @@ def test_a_timeout_out_of_bounds_is_refused(milliseconds):
         decode_read_index(msgpack.packb([VERSION, milliseconds]))
 
 
-def test_the_follower_is_described_behind_the_fields_of_earlier_releases():
+def test_the_follower_is_described_behind_the_timeout():
     body = encode_read_index(2, Asker("n2", 3, 40))
     assert msgpack.unpackb(body) == [1, 2000, "n2", 3, 40]
     assert decode_read_index(body) == (2, Asker("n2", 3, 40))

@@ -186,7 +186,7 @@ async def test_a_leader_with_another_secret_gets_no_call() -> None:
         assert await outcome_of(pair.call(b"a"), "signature") is Outcome.DEFINITE
 
 
-async def test_an_earlier_version_gets_requests_and_no_frame_until_it_is_upgraded(
+async def test_a_member_without_call_streams_gets_requests_and_no_frame_until_it_has_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with listening() as pair:

@@ -1,6 +1,5 @@
 """When a member concludes that no leader can come."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -56,9 +55,6 @@ def test_a_voter_that_has_its_data_at_another_address_is_not_lost():
     assert find_lost_voters(voters, OWN, answers) == ()
 
 
-def test_an_introduction_names_the_lost_voters_unless_it_is_of_an_earlier_release():
+def test_an_introduction_names_the_lost_voters():
     packed = replace(OWN, lost_voters=("b", "c")).pack()
     assert Introduction.unpack(packed).lost_voters == ("b", "c")
-    fields = json.loads(packed)
-    del fields["lost_voters"]
-    assert Introduction.unpack(json.dumps(fields).encode()) == OWN

@@ -19,7 +19,6 @@ HANGS = {"applying_index": 8, "applying_seconds": 12.0, "commit_index": 9, "appl
 SICKNESSES = [
     ({"lag_seconds": 11.0, "commit_index": 200}, "behind the other voters for 11 s"),
     ({"lag_seconds": 11.0, **HANGS}, "applying log index 8 for 12 s, and has been behind"),
-    ({"lag_seconds": None, **HANGS}, "applying log index 8 for 12 s"),
     ({"is_catching_up": True, "commit_index": 1}, "catching up: has 1 entry to apply"),
     ({"flushing_seconds": 10.0}, "its disk has not finished a write for 10 s"),
     ({"stalled_seconds": 10.0}, "has received none for 10 s. Check the link from a"),
@@ -29,7 +28,7 @@ HARMLESS = [{}, {"lag_seconds": 9.0}, HANGS, {"backlog_seconds": 60.0}, {"confli
 
 
 def report_of(name, **fields):
-    return ServerReport(name, "1.0", "follower", 2, "a", **{"lag_seconds": 0.0, **fields})
+    return ServerReport(name, "1.0", "follower", 2, "a", **fields)
 
 
 def overview_of(reports, suffrages=None):

@@ -87,7 +87,7 @@ async def test_no_request_of_a_slow_backup_is_silent_for_long(op):
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_the_backups_of_an_earlier_release_wait_also_behind_two_silent_snapshots(tmp_path):
+async def test_backups_wait_also_behind_two_silent_snapshots(tmp_path):
     async with silent_member(FileSnapshotStore(tmp_path, retain=3)) as (raft, _, backups):
         asking = []
         for _ in range(3):

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from harness.releases.library import LAST_WITH_FORMAT_1, build
 from rafthttp import Config, ConfigError, Node, StateMachine, command
 from rafthttp.http import Tokens, new_secret, read_secrets, write_secret
 from rafthttp.kv.consistency import Consistency
@@ -90,33 +89,12 @@ async def test_files_and_data_are_in_the_home_directory(home: Path) -> None:
     assert not list((home.parent / "work").iterdir())
 
 
-EARLIER_PROGRAM = """
-import asyncio
-from rafthttp import Node, StateMachine, command
-
-class Count(StateMachine):
-    n: int
-
-    @command
-    def up(self) -> int:
-        self.n += 1
-        return self.n
-
-async def main():
-    async with Node(Count, data_dir="~/data") as node:
-        await node.call(Count.up)
-
-asyncio.run(main())
-"""
-
-
 @pytest.mark.slow
 async def test_data_that_an_earlier_release_stored_below_a_tilde_stays_in_use(
     home: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    (home / "earlier.py").write_text(EARLIER_PROGRAM)
-    release = build(LAST_WITH_FORMAT_1)
-    release.run(release.environment(home, home), "earlier")
+    async with Node(Count, data_dir=Path.cwd() / "~" / "data") as node:
+        await node.call(Count.up)
     async with Node(Count, data_dir="~/data") as node:
         assert await node.call(Count.up) == 2
     assert f"move it to {home / 'data'}" in caplog.text

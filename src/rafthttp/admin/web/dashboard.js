@@ -137,7 +137,7 @@ function memberRow(server, leader) {
     cell("Behind", id === leader ? NONE : count(server.lag)),
     cell("Last contact", id === leader ? NONE : duration(server.last_contact)),
     cell("Free disk", size(report?.disk_free_bytes), answers && report.store_logs && `flush ${duration(report.store_logs.median)}`),
-    cell("Version", report?.version === "0.1.0" ? "0.3 or earlier" : (report?.version ?? NONE), report?.release?.program && `release ${report.release.program}`),
+    cell("Version", report?.version ?? NONE, report?.release?.program && `release ${report.release.program}`),
   );
 }
 

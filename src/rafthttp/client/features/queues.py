@@ -15,7 +15,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners, TopicListener
-from rafthttp.features.queues.operations import Update, Work
+from rafthttp.features.queues.operations import Update
 from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import Outcome, ShutdownError, TimedOutError
 from rafthttp.raft.support.durations import Duration
@@ -41,7 +41,7 @@ class QueuesOfClient:
 
     async def ask(self, call: calls.QueueCall[Any]) -> Any:
         """Carry out a call as background work, for which no worker of a web server waits."""
-        is_renewal = isinstance(call.operation, Update | Work)
+        is_renewal = isinstance(call.operation, Update)
         answer = await self._sender.send_in_background(
             SendableUse(call), call.patience, call.on_receiving, is_renewal=is_renewal
         )

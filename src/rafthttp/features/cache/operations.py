@@ -102,7 +102,7 @@ class Scan(_Operation):
 class Peek(_Operation):
     """Read keys as `Get` does, but count no hit, and protect no key from eviction.
 
-    It is never in the log, so only the member that answers must know it. Release 0.10 does not.
+    It is never in the log, so only the member that answers must know it.
     """
 
     keys: _Keys

@@ -15,7 +15,7 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.report import job_metrics, summarize_jobs
 from rafthttp.features.jobs.requests import Progress, ReadProgress, RequestRun, UseJobs
 from rafthttp.features.jobs.schedules import has_times
-from rafthttp.features.jobs.state import REQUESTS_SINCE, Runs
+from rafthttp.features.jobs.state import Runs
 from rafthttp.features.jobs.status import JobStatus, progress_of
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.raft.errors import RaftError, one_line
@@ -65,7 +65,7 @@ class JobFeature(Feature):
         """Request a run once, or only read how far a job has come (`Feature.answer`)."""
         cluster = self._features.cluster
         job = LOCK_PREFIX + operation.name
-        await cluster.wait_for_version(REQUESTS_SINCE, UseJobs.subject, seconds)
+        await cluster.calls.wait_active(seconds)  # it also makes this copy current
         plan = cluster.state.plans.get(job)
         if isinstance(operation, RequestRun) and plan is not None and has_times(plan.schedule):
             _, entry = cluster.fsm.encode(Runs.request_run, (job,), {})

@@ -60,7 +60,7 @@ def status_of(job: Job, state: Runs, now: float, member: str, lock: Lock | None)
     holder = state.claims[fence].owner if fence in state.claims else None
     if holder == member and (lock is None or lock.fence != fence or lock.lost):
         holder = None  # the claim is from before a restart, and has not expired yet
-    if last is None:  # also while a member of an earlier release is in the cluster
+    if last is None:  # it has never run, or only under release 0.2
         is_running = holder is not None and (
             schedule is None or (run is not None and not run.is_done)
         )

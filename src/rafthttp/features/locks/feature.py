@@ -23,7 +23,7 @@ from rafthttp.features.locks.report import (
     summarize_locks,
 )
 from rafthttp.features.locks.requests import LockRequest
-from rafthttp.features.locks.state import REVOKED_CLAIMS_SINCE, Locks
+from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -108,11 +108,9 @@ class LockFeature(Feature):
     async def _revoke(
         self, asked: RevokeClaim, seconds: float, number: SessionRequest | None, client: str
     ) -> bool:
-        cluster = self._cluster
-        await cluster.wait_for_version(REVOKED_CLAIMS_SINCE, UseLocks.subject, seconds)
         arguments = (asked.name, asked.fence, asked.force)
         with urgently():
-            is_revoked: bool = await cluster.calls.call(
+            is_revoked: bool = await self._cluster.calls.call(
                 Locks.revoke_claim, arguments, {}, seconds, number
             )
         if is_revoked:

@@ -26,8 +26,8 @@ class LockHolder:
 
     Attributes:
         owner: The id of a node, or that of a client, which has its process id and its host.
-        since: It got the lock at this time, in UTC by the leader's clock. It is None if some
-            member ran release 0.8 or an earlier one then.
+        since: It got the lock at this time, in UTC by the leader's clock. It is None for a
+            claim that release 0.8 or an earlier one has stored.
         fence: This is its `Lock.fence`.
         waiters: This many requests wait for the lock.
     """

@@ -29,7 +29,7 @@ _NAMED_WAIT_SECONDS: Final = 1.0
 
 
 class AwaitedLock(Struct, frozen=True):
-    """A lock that has waiters. A time is None if a member of an earlier release kept it unknown.
+    """A lock that has waiters. A time is None for a claim from before `CLAIM_TIMES_SINCE`.
 
     Attributes:
         holder: the id of the node or client that holds it.
@@ -48,7 +48,7 @@ class AwaitedLock(Struct, frozen=True):
 
 
 class HeldLock(Struct, frozen=True):
-    """A lock that is held. The times are None if a member of an earlier release kept them unknown.
+    """A lock that is held. The times are None for a claim from before `HELD_TIMES_SINCE`.
 
     Attributes:
         holder: the id of the node or client that holds it.

@@ -29,8 +29,7 @@ LAYER_PREFIX: Final = "channels/"
 _CACHE_PREFIX: Final = "cache/"
 """This begins the topic of a cache key. Each result of Celery has its own."""
 AT_ONCE: Final = "at once"
-"""Among the topics of a `Listen`, this asks for an answer without a wait. Members of release 0.6
-take it for a silent topic, whereas they would refuse a new field."""
+"""Among the topics of a `Listen`, this asks for an answer without a wait."""
 
 _BUSY_SHARE: Final = 0.01
 """A flow is busy above this share of a limit. That is 100 broadcasts,
@@ -46,7 +45,7 @@ _FlowName: TypeAlias = str | tuple[str, str, str]
 
 
 class BroadcastBatch(Struct, array_like=True):
-    """The broadcasts behind a log index. Release 0.6 knows only the first four fields.
+    """The broadcasts behind a log index.
 
     Attributes:
         until: The answer covers the log up to this index, apart from the gaps below.

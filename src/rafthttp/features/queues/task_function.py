@@ -42,13 +42,8 @@ _ADVICE: Final = {
 
 
 def with_advice(function: Any) -> Any:
-    """Return a `TaskFunction` for a plain function below a decorator, and anything else as it is.
-
-    If the module already has the function under its name, a program may compare the two.
-    """
-    if type(function) is not FunctionType or _find_by_name(function) is function:
-        return function
-    return TaskFunction(function)
+    """Return a `TaskFunction` for a plain function, and anything else as it is."""
+    return TaskFunction(function) if type(function) is FunctionType else function
 
 
 def _find_by_name(function: FunctionType) -> object:

@@ -34,7 +34,7 @@ class Signpost(msgspec.Struct, frozen=True):
         signatures: Each client key that the member accepts has signed `run_id`.
         http_run_id: A member without a port of its own cannot prove that the address leads to it. A
             client checks that the HTTP answers from that address have this run id. It is None if
-            the member has bound the port, and in release 0.7.
+            the member has bound the port.
         supervisor_pid: It is None unless `rafthttp member` runs the member.
     """
 

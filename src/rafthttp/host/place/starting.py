@@ -53,7 +53,7 @@ class StartAttempt(msgspec.Struct, frozen=True):
         pid: identifies the last member process that has served.
         earlier_starts: how many starts have come before it in a series.
         progress: how far the member has read its data, once that takes long.
-        replayed_percent: the percentage in `progress`. Releases up to 0.7 do not write it.
+        replayed_percent: the percentage in `progress`.
     """
 
     began: float = 0.0

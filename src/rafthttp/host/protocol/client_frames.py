@@ -40,15 +40,14 @@ class ClientWelcome(msgspec.Struct, frozen=True):
     Attributes:
         memory: random bytes that identify a state which is kept only in memory; otherwise empty.
         refusal: why the member serves no call of this client.
-        view: lets the client decide whether to use this member. Up to release 0.8, it is None.
-        closes_idle: whether the member closes idle connections when it needs their places. Only
-            then may a client keep one for good. Up to release 0.8, it is False.
+        view: lets the client decide whether to use this member. A refusal has none.
+        closes_idle: is always true. Only then does a client of release 0.12 keep a connection.
     """
 
     memory: bytes
     refusal: str | None = None
     view: ClusterView | None = None
-    closes_idle: bool = False
+    closes_idle: bool = True
 
 
 def greeting(hello: ClientHello) -> bytes:
@@ -58,6 +57,4 @@ def greeting(hello: ClientHello) -> bytes:
 
 def welcome(memory: bytes, refusal: str | None = None, view: ClusterView | None = None) -> bytes:
     """Return the first bytes of the member."""
-    return frame(
-        200, msgspec.msgpack.encode(ClientWelcome(memory, refusal, view, closes_idle=True))
-    )
+    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal, view)))

@@ -35,7 +35,7 @@ class Begin(msgspec.Struct, frozen=True):
         index: the last log index that the worker's copy has from an earlier member, or 0.
         mark: `mark_of` the entry at that index; empty if the copy has it from a snapshot.
         source: the worker's `TypedFSM.source`.
-        oldest: the worker's `StateMachine.oldest`. Up to release 0.10, a worker sends none.
+        oldest: the worker's `StateMachine.oldest`.
     """
 
     digest: bytes

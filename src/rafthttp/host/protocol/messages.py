@@ -53,7 +53,7 @@ class Hello(msgspec.Struct, frozen=True):
         loaded: when its code created the node; before a fork, if the server preloads that code.
         file: the real path of the node's module.
         is_supervised: whether it is a member process of `rafthttp member`.
-        takes_column: whether it knows `Welcome.column`, and has a use for one.
+        takes_column: whether it has a use for a `Welcome.column`.
         has_started_up: whether its application's lifespan has started up; None before that begins.
         start_up_failure: why that has failed, if another worker would fail, too.
     """
@@ -81,7 +81,7 @@ class Hello(msgspec.Struct, frozen=True):
 
     @property
     def code_time(self) -> float:
-        """When the worker read its code. For release 0.3, which omits `loaded`, it is `born`."""
+        """When the worker read its code. A supervisor of release 0.12 sends no `loaded`."""
         return self.born if self.loaded is None else self.loaded
 
 
@@ -123,8 +123,7 @@ class Supervision(msgspec.Struct, frozen=True):
         control: the descriptor of the connection to the supervisor.
         began: when the supervisor started this process, in seconds since 1970.
         released: when the supervisor last got HUP, or 0.
-        restarts_stopped: whether the supervisor knows `ProcessReport.stopped_by`. One of release
-            0.6 does not, and would end its command after a few restarts.
+        restarts_stopped: is always true. A member of release 0.12 reads it.
         has_gunicorn: whether the command names gunicorn. At HUP, gunicorn starts new workers
             without waiting for the requests of old ones, and it ends if they cannot boot.
         awaits_worker: whether gunicorn gets HUP once this member serves, and its new workers will
@@ -151,7 +150,7 @@ class Supervision(msgspec.Struct, frozen=True):
     control: int = -1
     began: float = 0.0
     released: float = 0.0
-    restarts_stopped: bool = False
+    restarts_stopped: bool = True
     has_gunicorn: bool = False
     awaits_worker: bool = False
     watches_predecessor: bool = False
@@ -192,13 +191,13 @@ class ProcessReport(msgspec.Struct, frozen=True):
         jobs_in_workers: see `Reservation`.
         modules: the modules with jobs that a successor must import, too.
         has_notice: whether a worker with a master has sent a `NOTICE`.
-        has_new_workers: see `FirstUse`; None from a member of release 0.6.
+        has_new_workers: see `FirstUse`. A task worker of release 0.12 sends None.
         extra_stop_seconds: see `TaskSettings`. The application's imports may set the variables.
         member_pid: identifies the member to which a task worker has last attached.
         is_outdated: whether the files of that worker's code had changed by then.
         member_directory: the `MemberStatus.directory` of that member.
         is_retiring: whether a task worker needs a successor, because a task hangs in it.
-        member_changes: see `WorkerParts`. A task worker of release 0.7 does not count them.
+        member_changes: see `WorkerParts`.
         warning: what a member has found when it tried its code, for `rafthttp reload`.
         worker_failure: the `Hello.start_up_failure` of a worker that has started since the reload.
         last_advice: the end of `failure`, if no other advice may follow it. See `Refusal`.
@@ -216,7 +215,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
     jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()
     has_notice: bool = False
-    has_new_workers: bool | None = None
+    has_new_workers: bool | None = False
     extra_stop_seconds: float = 0.0
     member_pid: int = 0
     is_outdated: bool = False

@@ -395,7 +395,7 @@ class _RequestedChange:
 
     def _refusal(self, text: str, status: int, member: ServerAddress) -> MembershipError:
         error = self._error(text, status, member)
-        # Leaders of earlier releases name the owner only in this text.
+        # A leader of release 0.12 names the owner only in this text.
         _, is_taken, owner = text.partition(" already belongs to server ")
         if is_taken:
             error = AddressTakenError(str(error), status=status, server_id=self._id, address=member)

@@ -63,7 +63,7 @@ class ForeignAnswerLog:
 
 def suggests_another_secret(response: ClientResponse) -> bool:
     """Return whether an answer without a valid signature looks like that of a member."""
-    # In earlier releases, only these words tell a member's refusal from that of a proxy.
+    # With release 0.12, only these words tell a member's refusal from that of a proxy.
     is_refusal = response.status == 403 and response.body.startswith(b"members only")
     return is_refusal or SIGNATURE_HEADER in response.headers
 
@@ -108,7 +108,7 @@ def _advice(response: ClientResponse, path: str) -> str:
     )
     if suggests_another_secret(response):
         return ANOTHER_SECRET
-    if status == 503 and b" is not running: " in body:  # earlier releases send only this text
+    if status == 503 and b" is not running: " in body:  # release 0.12 sends only this text
         return "its node does not run at the moment"
     if status == 400 and b"upgrade header" in body.lower():
         return "a member that does not sign, as in Go, needs `trust=` (--trust) on this side"

@@ -8,9 +8,8 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 4).
 
 A client's call stream has `CLIENT_QUERY`, `CLIENT_CONFIRMATION` and `CLIENT_OPERATIONS`, and no
-receipts. A member of an earlier release refuses its handshake with 403, and one that has too many
-with 503. The member may end a stream between two calls: it sends `NOT_DONE` and closes. The client
-then opens a new stream.
+receipts. A member that has too many refuses its handshake with 503. The member may end a stream
+between two calls: it sends `NOT_DONE` and closes. The client then opens a new stream.
 
 A stranger at a member's address could pass a handshake on to another member, and keep the stream.
 So a client signs none for a member that answers at another member's address (`client/streams.py`).
@@ -28,7 +27,7 @@ from rafthttp.raft.errors import TransportError
 
 QUERY: Final = "stream=calls"
 CONFIRMATION: Final = ("Raft-Stream", "calls")
-"""Members in Go and of earlier versions ignore the query, and accept a Raft stream without this."""
+"""Members in Go ignore the query, and accept a Raft stream without this."""
 
 RECEIPT: Final = "receipt"
 OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT, "lease")

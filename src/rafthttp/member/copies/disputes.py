@@ -59,7 +59,7 @@ class Disputes:
         """
         raft = self._raft
         fsm = self._fsm
-        if not fsm.rules.is_checked:  # harmless results change the checksums
+        if not fsm.rules.is_checked:  # before version 6, harmless results change the checksums
             return Dispute()
         # A change of members may have recorded a dispute since the reports were made.
         leader_report = await self._ask(raft.id, ReportRequest(index))
@@ -109,7 +109,7 @@ class Disputes:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if may_refuse else _BRIEF_SECONDS):
                 await copy_control(raft).wait_applied(raft.commit_index)
-        if not self._fsm.rules.is_checked:
+        if not self._fsm.rules.is_checked:  # a new cluster, or old data before their upgrade
             return
         reports, dispute = await self._compare_copies(
             ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS

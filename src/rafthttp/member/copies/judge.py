@@ -13,9 +13,6 @@ finds it. In each round, three rules apply in this order:
    been a majority when the difference was found (`disputes.py`).
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
-Until `CHECKED_REPLAYS_SINCE` is active, harmless results change the checksums, so only rule 3
-applies.
-
 Example:
     Three voters had the same checksum at index 10. The leader n1 now asks for the checksum at index
     20, and for a hash of the results since index 10. The table shows four separate cases:
@@ -147,8 +144,8 @@ class Judge:
                     )
             for member_id in sorted(differing.keys() - self.differing.keys()):
                 self._log_difference(member_id, differing[member_id])
-        is_checked = self._fsm.rules.is_checked and question.index >= self._fsm.activated_index
-        if is_checked and self._is_majority(prevailing):
+        is_current = self._fsm.rules.serves and question.index >= self._fsm.activated_index
+        if is_current and self._is_majority(prevailing):
             await self._judge_by_majority(question, reports, checksums, differing)
 
         withheld = {

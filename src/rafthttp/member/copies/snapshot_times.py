@@ -1,8 +1,8 @@
 """`SnapshotTimes`: takes snapshots so that new code starts from one, and not from the log.
 
 The server itself takes them by the length of the log. This adds one at a clean stop, one after a
-release has become active, one in a pause, and one by time. None is taken in format 1, which may
-change values.
+release has become active, one in a pause, and one by time. None is taken of old data before their
+upgrade, because format 1 may change values.
 
 The library's own commands, such as heartbeats and renewals, cause no snapshot by time: every later
 release replays them by the rules of their version.
@@ -122,9 +122,9 @@ class SnapshotTimes:
         """Return whether a new member would have to apply more than the first activation.
 
         That entry puts the first program into effect. If there is more, the member gets a fresh
-        snapshot, as its code may apply old commands differently. In format 1, the answer is False.
+        snapshot, as its code may apply old commands differently.
         """
-        if not self._fsm.rules.is_format_2:
+        if not self._fsm.rules.is_format_2:  # a new cluster, or data of 0.2 before their upgrade
             return False
         history = self._fsm.history
         first_entry = history.next_after(0)
@@ -134,9 +134,9 @@ class SnapshotTimes:
         return first_index != history.index
 
     def _may_take_snapshot(self) -> bool:
-        """Return whether the copy is usable, and the server can take snapshots in format 2."""
+        """Return whether the copy is usable, and the server can take snapshots of served data."""
         is_usable = self._control.withheld is None and self._raft.failure is None
-        return is_usable and self._control.has_snapshots and self._fsm.rules.is_format_2
+        return is_usable and self._control.has_snapshots and self._fsm.rules.serves
 
     def _is_due_at_shutdown(self) -> bool:
         """Return whether a snapshot is possible, and would spare the next start a replay."""

@@ -116,7 +116,7 @@ class Sweeper:
             may_differ and has_new_snapshot and self._idle_sweeps < _IDLE_SWEEPS_MAX
         )
         is_requested = requested_index > self._swept_index
-        if (is_due_for_snapshot or is_requested) and self._fsm.rules.is_format_2:
+        if (is_due_for_snapshot or is_requested) and self._fsm.rules.serves:
             self._is_sweep_due.set()
 
     async def run(self) -> None:
@@ -163,7 +163,7 @@ class Sweeper:
         """
         fsm = self._fsm
         entries = 0
-        while fsm.rules.is_format_2:
+        while fsm.rules.serves:
             began = time.perf_counter()
             parts = divider.next_parts(fsm.rules, _SWEEP_ENTRY_SECONDS)
             if not parts:
@@ -190,7 +190,7 @@ class Sweeper:
             return
         rules = fsm.rules
         is_due = time.time_ns() >= fsm.history.next_sample_ns
-        if is_due and rules.is_checked and rules.refusal is None:
+        if is_due and rules.serves and rules.refusal is None:
             _, entry = fsm.encode(ClusterState.compare, ([],), {})
             await self._raft.apply(plain(entry), timeout=ANSWER_SECONDS)
             self._sampled_index = changed_index

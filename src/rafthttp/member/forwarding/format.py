@@ -56,7 +56,7 @@ _PACKED: Final = 3
 
 _UNSENDABLE: Final = " cannot be sent to another process: "
 """These words mark a result that could not be sent. They are part of the format: such an answer has
-only a text, and clients of earlier releases look for them, too."""
+only a text, and release 0.12 looks for them, too."""
 
 _ALWAYS_READABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 """msgpack can unpack every value of these types that it can pack."""
@@ -216,8 +216,8 @@ def decode_lease(body: bytes) -> tuple[Asker, int]:
 def encode_answers(answers: Sequence[object]) -> bytes:
     """Encode one item for each answer. An exception is raised again for the caller.
 
-    The item of a `PausedError` names its base class, which releases before 0.11 do not retry. A
-    third field, which they ignore, lists the positions of such items.
+    The item of a `PausedError` names its base class. A third field lists the positions of such
+    items, as release 0.12 sends and reads them.
     """
     packer = msgpack.Packer()
     items = b"".join([_encode_answer(packer, answer) for answer in answers])

@@ -288,7 +288,7 @@ class MemberRequests(BaseRequests):
                 send = partial(apply, self._raft, envelope, call_seconds, call_seconds)
                 seconds = max(timeout, WORKING_SECONDS) if is_large else timeout
                 return self.wait_while_working(send, size, seconds)
-            if is_large:  # a client of an earlier release checks the quorum itself
+            if is_large:  # the client checks the quorum itself
                 timeout = limit.call_seconds
         if self._raft.state is State.LEADER:
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)

@@ -31,7 +31,7 @@ from rafthttp.support.supervisor import BackgroundTasks
 _log: Final = logging.getLogger("rafthttp.node")
 
 TLS_TRIAL: Final = b'{"tries_tls":true}'
-"""With this body, `LINKS` requests a list of `TlsLink`. Earlier releases send an empty one."""
+"""With this body, `LINKS` requests a list of `TlsLink`."""
 
 PERIOD_SECONDS: Final = 60.0
 """A member tries its links this often, and also when an overview is made."""

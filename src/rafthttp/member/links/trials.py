@@ -24,7 +24,7 @@ LINKS: Final = "links"
 """This operation sends a `Trial` in JSON. The answer lists the ids of the reached members."""
 
 UNKNOWN_OPERATION: Final = (400, 405)
-"""An earlier release answers with the first status, and Go with the second."""
+"""A member that lacks an operation answers with the first status, and Go with the second."""
 
 TRIAL_SECONDS_MAX: Final = 60.0
 

@@ -37,7 +37,7 @@ _PATIENCE_FACTOR: Final = 4
 _REPEAT_SECONDS: Final = 5.0
 """While a sign lasts, its trials are repeated after this time."""
 _UNABLE_REPEAT_SECONDS: Final = 60.0
-"""Members in Go and of earlier releases never ping, and can make no trial."""
+"""Members in Go never ping, and can make no trial."""
 
 
 class LinkFault(NamedTuple):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Final, TypeAlias
 
 from rafthttp.http.layer import Layer
@@ -46,7 +46,7 @@ grows with a longer election timeout."""
 _ANNOUNCE_SECONDS: Final = 2.0
 """The only voter asks the other listed servers at this interval."""
 
-ServerCheck: TypeAlias = Callable[[Layer, ServerAddress, Introduction], Awaitable[str | None]]
+ServerCheck: TypeAlias = Callable[[ServerAddress, Introduction], str | None]
 """Checks a listed server before a server without state forms or joins a cluster with it.
 
 It returns None if that server fits, or a reason to ask again. Or it raises `WrongClusterError`.

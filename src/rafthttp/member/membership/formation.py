@@ -97,9 +97,9 @@ class Introduction:
         stage: Whether it has state.
         members: The addresses it was started with, sorted.
         first: The first configuration of its cluster, if it knows one.
-        has_application: Whether its node was given a state machine. Up to release 0.6, it is None.
-        committed: The members, if it leads and none is being changed. Release 0.7 sends none.
-        lost_voters: The voters without data, if no leader can come. Release 0.8 sends none.
+        has_application: Whether its node was given a state machine.
+        committed: The members, if it leads and none is being changed.
+        lost_voters: The voters without data, if no leader can come.
     """
 
     id: ServerID
@@ -108,7 +108,7 @@ class Introduction:
     stage: Stage
     members: tuple[ServerAddress, ...]
     first: FirstConfiguration | None = None
-    has_application: bool | None = None
+    has_application: bool = True
     committed: CommittedMembers | None = None
     lost_voters: tuple[ServerID, ...] = ()
 
@@ -133,7 +133,7 @@ class Introduction:
                 Stage(fields["stage"]),
                 sorted_members(fields["members"]),
                 None if first is None else _parse_first_configuration(first),
-                fields.get("has_application"),
+                fields.get("has_application", True),
                 _parse_committed_members(fields.get("committed")),
                 tuple(map(parse_id, fields.get("lost_voters", ()))),
             )

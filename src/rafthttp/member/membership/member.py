@@ -191,11 +191,10 @@ class Membership:
         self._tasks = tasks
         self.notes.write_through(raft)
         self._removal = OwnRemoval(raft, self.notes, tasks, lambda: self._has_left_text)
-        if layer.identity is not None:  # only members that sign can ask who another is
-            self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
-            self._finder.on_committed = self._removal.compare
-            self._finder.waits_to_join = self._waits_to_join
-            tasks.keep("looks for the other members", self._finder.run, is_needed=False)
+        self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
+        self._finder.on_committed = self._removal.compare
+        self._finder.waits_to_join = self._waits_to_join
+        tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         own_server = latest.configuration.get(self._id)
         if (
@@ -486,7 +485,7 @@ class Membership:
         answer = await ask(self._layer, address)
         if isinstance(answer, str) or self.check_server is None:
             return answer
-        return await self.check_server(self._layer, address, answer) or answer
+        return self.check_server(address, answer) or answer
 
     async def _begin_restored_cluster(self, raft: Raft) -> None:
         """Lead once no listed server can belong to another cluster; the others then join."""

@@ -17,15 +17,14 @@ from rafthttp.raft.types import Server
 async def original_answers(layer: Layer, transport: NetworkTransport, own_server: Server) -> bool:
     """Return whether another process answers as this node's entry in the configuration."""
     if own_server.address != layer.address:
-        try:  # members in Go and of earlier releases answer this, too; servers without state do not
+        try:  # members in Go answer this, too; servers without state do not
             header = await transport.identify(own_server, ANSWER_SECONDS)
         except TransportError:
             return False
         return header.id == own_server.id and header.address != layer.address
     # A cloned machine has the same settings, so only the run id differs.
     identity = layer.identity
-    if identity is None:
-        return False
+    assert identity is not None, "a node has one"
     own_run_id = identity.run_id
     run_id = await layer.run_id_of(own_server.address, own_server.id, ANSWER_SECONDS)
     return own_run_id == identity.run_id and run_id not in ("", own_run_id)

@@ -250,7 +250,7 @@ def _delay_seconds(report: ServerReport) -> float:
         report.applying_seconds,
         report.backlog_seconds,
         report.flushing_seconds,
-        report.lag_seconds or 0.0,
+        report.lag_seconds,
     )
 
 
@@ -315,8 +315,6 @@ def _describe_lag(report: ServerReport) -> str | None:
     if report.snapshot_receiving_size:
         share = (report.snapshot_receiving_bytes or 0) / report.snapshot_receiving_size
         return f"catching up: has received {share:.0%} of a snapshot"
-    if report.lag_seconds is None:  # an earlier release, which does not compare itself
-        return _describe_backlog(report)
     if report.lag_seconds >= LAG_SECONDS:
         text = f"has been behind the other voters for {report.lag_seconds:.0f} s"
         work = _describe_long_batch(report) or _describe_unapplied(report)

@@ -88,7 +88,7 @@ class Backups:
             self._close_backup(key)
 
     async def answer(self, request: ForwardRequest) -> ForwardResponse:
-        """Answer `snapshot`, `backup` or `backup.read`."""
+        """Answer `backup.read`, and the `snapshot` or `backup` inside a `snapshot.wait`."""
         node = self._node
         store = self._store
         try:

@@ -1,7 +1,6 @@
 """Answer an administrator who asks a member to erase the data that its state no longer has.
 
-The request arrives only inside `snapshot.wait`. An earlier release refuses it there with a 400, and
-so never answers it with an ordinary snapshot.
+The request arrives only inside `snapshot.wait`.
 """
 
 from __future__ import annotations
@@ -167,8 +166,8 @@ class Eraser:
                 "it has applied its log again since its start, and the result is not yet compared"
                 " with the other copies. Try again when all members run"
             )
-        if not self._typed.fsm.rules.is_format_2:
-            return "its snapshots still have format 1, which may change values. Finish the upgrade"
+        if not self._typed.fsm.rules.serves:
+            return "its cluster is new or upgrades its data, and does not serve yet. Try again"
         return None
 
 

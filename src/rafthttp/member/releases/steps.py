@@ -12,7 +12,6 @@ import msgspec
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.http.streams.handshake import printable
-from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.raft.errors import ForwardError
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 
@@ -54,10 +53,6 @@ class StepSender(Generic[_Report]):
                 return
             if response.status == 200:
                 reports[member.id] = msgspec.json.decode(response.body, type=self.report_type)
-            elif response.status in UNKNOWN_OPERATION:
-                failures.append(
-                    f"{member.id} runs an earlier release of raft-http, without {self.operation}s"
-                )
             else:
                 failures.append(f"{member.id} has failed ({printable(response.body)})")
 

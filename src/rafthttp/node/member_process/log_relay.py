@@ -126,9 +126,7 @@ class LogRelay:
         """Queue a line. Any thread calls this."""
         if os.getpid() == self._pid and len(self._waiting_lines) < _WAITING_MAX:
             with suppress(Exception):  # a handler then reports what is wrong with the line
-                self._waiting_lines.append(
-                    (record, _encode_record(record, self._levels.handlers is not None))
-                )
+                self._waiting_lines.append((record, _encode_record(record)))
                 self._loop.call_soon_threadsafe(self._has_lines.set)
                 return
         self._log_here(record)
@@ -195,7 +193,7 @@ class LogRelay:
             self._last_resort.handle(record)
 
 
-def _encode_record(record: logging.LogRecord, reads_arguments: bool) -> bytes:
+def _encode_record(record: logging.LogRecord) -> bytes:
     """Keep the message and its arguments apart if that is possible, as a filter may need them."""
     is_reported = is_sentry_initialized()  # in this process, where the line has its exception
     fields: dict[str, Any] = {**vars(record), "exc_info": None, IS_REPORTED: is_reported}
@@ -204,7 +202,7 @@ def _encode_record(record: logging.LogRecord, reads_arguments: bool) -> bytes:
         fields["traceback"] = fields["exc_text"]  # error trackers show further attributes
     encoded = json.dumps(fields, default=str, skipkeys=True)
     with suppress(Exception):
-        if reads_arguments and record_of(encoded.encode()).getMessage() == record.getMessage():
+        if record_of(encoded.encode()).getMessage() == record.getMessage():
             return encoded.encode()
     fields |= {"msg": record.getMessage(), "args": None}
     return json.dumps(fields, default=str, skipkeys=True).encode()

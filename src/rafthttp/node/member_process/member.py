@@ -178,9 +178,8 @@ class HostMember(ABC):
             self._note_servers()
             self._serve_signposts(clients.run_id)
             self._tasks.keep("keeps its files", partial(self._keep_files, server), is_needed=False)
-            if self._order.supervision is None or self._order.supervision.restarts_stopped:
-                ending = self._end_after_failure(starting.read().earlier_starts)
-                self._tasks.start("watches for a failure", ending)
+            ending = self._end_after_failure(starting.read().earlier_starts)
+            self._tasks.start("watches for a failure", ending)
             starting.note_member(record)
             starting.end(is_serving=True)
             self._report_start(predecessor)

@@ -62,7 +62,7 @@ class SupervisedMember(HostMember):
         hello = replace(
             node.process.host.hello(has_copy=False),
             born=time.time(),
-            # A random origin makes a member of release 0.3 take itself for outdated.
+            # With another origin, a member compares no code for this greeting.
             origin=os.urandom(_ORIGIN_SIZE_BYTES),
             master=order.hello.master,
             modules=order.hello.modules,
@@ -71,7 +71,7 @@ class SupervisedMember(HostMember):
         order = replace(order, origin=node.process.host.origin, hello=hello)
         super().__init__(node, order, self._supervision.began)
         self._first_use = FirstUse(node, hello, self._supervision)
-        report = ProcessReport(has_new_workers=False, extra_stop_seconds=self._extra_stop_seconds)
+        report = ProcessReport(extra_stop_seconds=self._extra_stop_seconds)
         self._control = Control(control, report)
         self._control.allow_migrations(node.process.given.typed)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)

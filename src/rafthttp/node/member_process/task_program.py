@@ -1,7 +1,6 @@
 """The program of a task worker. It is that of a member process, under a name of its own.
 
-If release 0.6 is installed again while `rafthttp worker` runs, this name is missing. Under the
-common name, that release would start a second member.
+A running supervisor of release 0.12 starts it by this name.
 """
 
 from rafthttp.node.member_process.__main__ import main

@@ -184,7 +184,15 @@ def _make_order(supervision: Supervision, release: CodeRelease, control: int) ->
     module = supervision.target.partition(":")[0]
     return LaunchOrder(
         Origin(module, "", 0, None, now),
-        Hello(os.getpid(), now, b"", Process.of(os.getpid()), False, modules=release.modules),
+        Hello(
+            os.getpid(),
+            now,
+            b"",
+            Process.of(os.getpid()),
+            False,
+            modules=release.modules,
+            loaded=now,
+        ),
         argv=tuple(sys.argv),
         path=release.path,
         pythonpath=os.environ.get("PYTHONPATH"),

@@ -2,7 +2,7 @@
 
 A signal has no answer, and systemd takes a reload for failed only if its `ExecReload=` fails or
 times out. Each connection is one request. The answer is why the reload has failed, or nil. A
-second message has a warning, or nil. Releases before 0.9 do not send that, and do not read it.
+second message has a warning, or nil.
 
 There is one socket in /tmp, for a shell, and one in the `RuntimeDirectory=` of a unit: from
 systemd 257 on, `DynamicUser=` gives each command of the unit a /tmp of its own.
@@ -125,8 +125,7 @@ def request_reload(pid: int, warn: Callable[[str], object] = lambda _: None) -> 
     raise ConfigError(
         f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
         " Give the id of that command, as its user and with its /tmp; under systemd, use"
-        " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it. If it has no"
-        " writable temporary directory, send HUP"
+        " `systemctl reload`. If it has no writable temporary directory, send HUP"
     )
 
 

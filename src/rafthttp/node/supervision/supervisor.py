@@ -99,7 +99,6 @@ def supervise(
         has_command=bool(command),
         has_asgi_server=is_asgi,
         has_gunicorn=any("gunicorn" in word for word in command),
-        restarts_stopped=True,
         **fields,
     )
     set_up_supervised_log(supervision)

@@ -28,7 +28,7 @@ from rafthttp.raft.wire.records import (
 )
 
 DISK_FAILED: Final = "disk-failed"
-"""The `RemoteError.code` of a server whose disk has failed. Up to release 0.11, it has none."""
+"""The `RemoteError.code` of a server whose disk has failed."""
 
 NO_STATE: Final = "no-state"
 """`RemoteError.code` of a server without state. It answers every RPC so until it has joined."""

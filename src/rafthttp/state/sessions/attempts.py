@@ -50,10 +50,7 @@ def urgently() -> Generator[None]:
 
 
 class NoAccessError(TimedOutError):
-    """The members refuse a client's key, so nothing above it should repeat the call either.
-
-    It is a `TimedOutError`, because programs of earlier releases expect one for a wrong key.
-    """
+    """The members refuse a client's key, so nothing above it should repeat the call either."""
 
 
 class Effect(Enum):

@@ -3,9 +3,8 @@
 from contextlib import closing
 
 import pytest
-from msgspec import Struct, msgpack
 
-from rafthttp.features.cache.local.reader import ReadCounts, TableReader, Tally
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.local.table import SharedTable
 from rafthttp.features.cache.records import NEVER, record_of
 
@@ -42,16 +41,3 @@ async def test_each_key_of_a_long_loop_gets_its_turn(memory):
         reported += reader.take_report().read_keys["n"]
     assert len(reported) == 20 * 3
     assert set(reported) == set("abcdefgh")
-
-
-def test_reports_pass_between_this_release_and_0_7():
-    class Earlier(Struct, array_like=True):
-        tallies: dict[str, Tally]
-        lacking: list
-
-    earlier = Earlier({"n": Tally(1)}, [])
-    report = ReadCounts(earlier.tallies, [], {"n": ["k"]})
-    assert msgpack.decode(msgpack.encode(report), type=Earlier) == earlier
-    assert msgpack.decode(msgpack.encode(earlier), type=ReadCounts) == ReadCounts(
-        earlier.tallies, []
-    )

@@ -17,7 +17,7 @@ from rafthttp.features.cache.local.keeper import TableKeeper
 from rafthttp.features.cache.local.reader import ReadCounts, TableReader
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.recent_reads import RecentReads
-from rafthttp.features.cache.records import LOCAL_READS_SINCE, NAMESPACES_MAX
+from rafthttp.features.cache.records import NAMESPACES_MAX
 from rafthttp.features.cache.report import LeaseStatus
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Family, shortened
@@ -171,7 +171,7 @@ class Holder:
         for name, keys in report.read_keys.items():
             self._recent_reads.add(name, keys)
         self.fill(*report.lacking)
-        if self._cluster.has_version(LOCAL_READS_SINCE):
+        if self._cluster.fsm.rules.serves:
             tallies = report.tallies.values()
             reads = sum(tally.hits + tally.misses + tally.peeks for tally in tallies)
             self._demand.count_report(reads, time.monotonic())
@@ -262,8 +262,6 @@ class Holder:
             return "its table has failed. See its log"
         if self._is_closed:
             return "it is stopping, or has no memory for the table. See its log"
-        if not self._cluster.has_version(LOCAL_READS_SINCE):
-            return "not all members run a release with local reads"
         if not self._demand.has_had_reads:
             return "no process on its host has tried a local read"
         if not self._wants_lease():

@@ -51,12 +51,12 @@ class ReadCounts(Struct, array_like=True):
         tallies: Each namespace has its counts of reads.
         lacking: The table should get the keys of these reads.
         read_keys: The table has answered for these keys. Each namespace has the bounds of a whole
-            sample, as only the member knows which are full. Release 0.7 ignores this field.
+            sample, as only the member knows which are full.
     """
 
     tallies: dict[NamespaceName, Tally]
     lacking: list[Fetch]
-    read_keys: dict[NamespaceName, list[Key]] = {}
+    read_keys: dict[NamespaceName, list[Key]]
 
 
 class TableReader:

@@ -1,7 +1,7 @@
 """Decode as much of msgpack or JSON as is there, with bounded work.
 
-A member of release 0.6 sends only the beginning of a body. Reading also ends where data is damaged,
-too deep or too long. `CUT` stands at that place, and never a part of a text.
+Reading ends where data is cut off, damaged, too deep or too long. `CUT` stands at that place, and
+never a part of a text.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from typing import Final
 from rafthttp.raft.errors import ShutdownError, SnapshotError
 from rafthttp.raft.storage.protocols import SnapshotMeta
 
-# Ends the wait of a caller whose own timeout is unknown, such as the backup of an earlier release.
+# Ends the wait of a caller whose own timeout is unknown.
 _SILENCE_SECONDS_MAX: Final = 24 * 3600.0
 
 

@@ -2,25 +2,18 @@
 
 from pathlib import Path
 
-import httpx
 import pytest
 
+from harness.archives.packing import unpack
 from harness.pages import Terminal, block
-from harness.releases.first_service import first_service
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.waiting import TIMEOUT_SECONDS
 
 UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"
 
 
 @pytest.mark.wide
 def test_an_operator_migrates_the_first_service(tmp_path: Path) -> None:
-    with (
-        first_service(tmp_path, size=3) as members,
-        httpx.Client(base_url=members[0].url, trust_env=False, timeout=TIMEOUT_SECONDS) as http,
-    ):
-        for key in ("/kv/greeting", "/kv/other"):
-            wait_until(lambda key=key: http.put(key, content=b"hello").is_success, "a write")
-        wait_until(lambda: http.get("/status").json()["keys"] == 2, "n1 has both keys")
+    unpack("0.1", "service_cluster", tmp_path)
     with Terminal(tmp_path) as terminal:
         serve = "rafthttp serve --id n{0} --listen 10.0.0.{0}:8101 --data-dir n{0}"
         refused = terminal.start(serve.format(1))

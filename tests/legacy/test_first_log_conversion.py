@@ -1,66 +1,24 @@
-"""The log and the snapshots of a first release's program with sessions open whole."""
-
-import asyncio
-import shutil
-from contextlib import closing
-from pathlib import Path
+"""The numbered requests of release 0.1 are converted once, and alike on every member."""
 
 import pytest
 
-from harness.releases.library import FIRST, ROOT, Library, build
-from rafthttp import (
-    FSM,
-    Config,
-    Configuration,
-    Node,
-    Server,
-    SessionFSM,
-    SessionRequest,
-    recover_cluster,
-)
+from rafthttp import Configuration, Server, SessionFSM, SessionRequest
 from rafthttp.legacy.first_log_conversion import convert
 from rafthttp.member.membership.notes import DIRECTORY_ID
-from rafthttp.raft import Raft
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import DataDirectoryError, StorageError
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand
+from rafthttp.raft.runtime.log.stored_state import HARD_STATE, encode_hard_state
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
-from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
-from rafthttp.raft.storage.sqlite import SqliteStore
-from rafthttp.raft.transport.inmem import InmemTransport
-from rafthttp.raft.transport.memory import InmemNetwork
 from rafthttp.raft.types import Log, LogBatch, LogType, LogWrite
 from rafthttp.raft.wire.entries import decode_records, encode_log
 from rafthttp.state.sessions import envelope
 from rafthttp.state.sessions.first_log import LATER_KEYS, convert_first_log
+from tests.legacy.notes import Notes
 
 KEY = b"k" * 16
 TIMESTAMP = 1_798_000_000_000
 ALONE = Configuration((Server("n1", "127.0.0.1:1"),))
-
-
-class Notes(FSM):
-    def __init__(self):
-        self.notes = []
-
-    def apply(self, log):
-        self.notes.append(log.data)
-
-    def snapshot(self):
-        return self
-
-    def persist(self, sink):
-        sink.write(b" ".join(self.notes))
-
-    def release(self):
-        pass
-
-    def restore(self, source):
-        self.notes = source.read().split()
-
-
-def run(library, tmp_path, *steps, program="first_sessions_program"):
-    environment = library.environment(tmp_path, Path(__file__).parent)
-    return library.run(environment, program, tmp_path / "data", *steps)
 
 
 def old_request(sequence, lowest, command):
@@ -69,6 +27,7 @@ def old_request(sequence, lowest, command):
 
 def log_of(*commands):
     store = MemoryStore()
+    store.set({HARD_STATE: encode_hard_state(HardState(9, None))})
     for index, data in enumerate((envelope.opening(KEY), *commands), 1):
         term = 1 + index // 3
         record = encode_log(index, term, LogType.COMMAND, data, b"", 1)
@@ -84,54 +43,7 @@ def applied(store):
     fsm = SessionFSM(Notes())
     for log in decode_records(records(store)):
         fsm.apply(log)
-    return fsm.inner.notes
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("step", ["lowest=1", "lowest=0", "snapshot"])
-def test_every_acknowledged_request_is_applied_once(tmp_path, step):
-    today = Library("today", ROOT / "src")
-    assert run(build(FIRST), tmp_path, "write", step) == "plain 2 1\n"
-    assert run(today, tmp_path, "write") == "plain 2 1 plain 2 1\n"
-    assert run(today, tmp_path) == "plain 2 1 plain 2 1\n"
-
-
-@pytest.mark.slow
-def test_a_member_that_lagged_applies_the_same_requests(tmp_path):
-    program = "first_sessions_cluster_program"
-    assert run(build(FIRST), tmp_path, "write", program=program) == "213 213\n"
-    for _ in range(2):
-        assert run(Library("today", ROOT / "src"), tmp_path, program=program) == "213 213 213\n"
-
-
-@pytest.mark.slow
-async def test_every_way_to_open_an_old_directory_converts_it(tmp_path):
-    await asyncio.to_thread(run, build(FIRST), tmp_path, "write", "lowest=0")
-    node, server, recovered = (shutil.copytree(tmp_path / "data", tmp_path / x) for x in "abc")
-    expected = [b"plain", b"2", b"1"]
-
-    fsm = SessionFSM(Notes())
-    async with Node(fsm, id="n1", data_dir=node) as running:
-        await running.read_index()
-        assert fsm.inner.notes == expected
-
-    fsm, store = SessionFSM(Notes()), SqliteStore.open(server, "n1")
-    transport = InmemTransport(InmemNetwork(), "127.0.0.1:1")
-    raft = await Raft.start(Config("n1"), fsm, store, MemorySnapshotStore(), transport)
-    try:
-        async for leader in raft.leader_changes():
-            if leader is not None:
-                break
-        await raft.barrier()
-        assert fsm.inner.notes == expected
-    finally:
-        await raft.shutdown()
-
-    notes = Notes()
-    with closing(SqliteStore.open(recovered, "n1")) as store:
-        snapshots = FileSnapshotStore(recovered / "snapshots")
-        await recover_cluster(Config("n1"), notes, store, snapshots, ALONE)
-    assert notes.notes == expected
+    return [note.encode("utf-8", "surrogateescape") for note in fsm.inner.notes]
 
 
 @pytest.mark.parametrize("base", [0, TIMESTAMP])

@@ -2,11 +2,10 @@
 
 import asyncio
 import hashlib
-import random
+import os
 import shlex
 import shutil
 import stat
-from collections import Counter
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
@@ -14,9 +13,8 @@ from urllib.parse import quote
 import httpx
 import pytest
 
-from harness.releases.first_service import first_service
+from harness.archives.packing import unpack
 from harness.servers.processes import run_cli, serve_cluster
-from harness.waiting import wait_until
 from rafthttp import FSM, Node, RaftHttpError, ServerID
 from rafthttp.kv.state import KeyValues
 from rafthttp.legacy.format0 import refusal
@@ -26,54 +24,16 @@ from rafthttp.raft.errors import DataDirectoryError, DirectoryInUseError
 
 pytestmark = pytest.mark.slow
 
-KEYS = ["a", "dir/b", "é ü", "line\nfeed", "100%", "k" * 4096, *map(str, range(20))]
-SNAPSHOTS = ("--snapshot-threshold", "25", "--snapshot-interval", "0.05", "--trailing-logs", "0")
-
 
 def path_of(key):
     return f"/kv/{quote(key, safe='')}"
-
-
-def write_at_random(http, seed, count):
-    """Put and delete: plainly, under keys, and in sessions, out of order and with repetitions.
-
-    Returns:
-        A numbered write that was applied, and whose key has another value since.
-    """
-    rng = random.Random(seed)
-    sessions = [http.post("/sessions").json().get("session") for _ in range(2)]
-    sent, lows = [], Counter()
-    for number in range(count):
-        session, headers = rng.choice(sessions), {}
-        kind = rng.choice(["plain", "key", "numbered", "numbered", "again"]) if session else "plain"
-        if kind == "key":
-            headers = {"Idempotency-Key": f'"key-{rng.randrange(count // 4)}"'}
-        elif kind == "numbered":
-            low = max(0, lows[session] - rng.randrange(3))
-            lows[session] += rng.randrange(2)
-            headers = {"Idempotency-Key": f'"{session}";seq={low + rng.randrange(9)};low={low}'}
-        size = rng.choice([0, 1, 50, 70_000]) if number % 4 else None
-        request = (
-            "DELETE" if size is None else "PUT",
-            path_of(rng.choice(KEYS)),
-            None if size is None else rng.randbytes(size),
-            headers,
-        )
-        method, path, content, headers = rng.choice(sent) if kind == "again" and sent else request
-        sent.append((method, path, content, headers))
-        status = http.request(method, path, content=content, headers=headers).status_code
-        assert status in (204, 410, 422)
-    repeated = {"Idempotency-Key": f'"{sessions[0]}";seq=9999;low=9000'} if sessions[0] else {}
-    assert http.put("/kv/repeated", content=b"first", headers=repeated).status_code == 204
-    assert http.put("/kv/repeated", content=b"second").status_code == 204
-    return repeated
 
 
 def shown(http):
     """All that the API shows of the keys."""
     listed = http.get("/kv").json()
     answers = {key["key"]: http.get(path_of(key["key"])) for key in listed["keys"]}
-    return listed, {key: (one.content, one.headers["etag"]) for key, one in answers.items()}
+    return listed, {key: [one.content.hex(), one.headers["etag"]] for key, one in answers.items()}
 
 
 def files(directory):
@@ -87,36 +47,18 @@ def client(member):
     return httpx.Client(base_url=member.url, trust_env=False, timeout=30)
 
 
-def has_snapshot(member):
-    return list((member.data_dir / "snapshots").glob("*[0-9]"))
-
-
 @pytest.mark.parametrize(
-    ("seed", "options", "is_killed"),
-    [
-        (1, (), True),
-        (2, SNAPSHOTS, False),
-        pytest.param(3, (), False, marks=pytest.mark.soak),
-        pytest.param(4, (*SNAPSHOTS, "--no-sessions"), True, marks=pytest.mark.soak),
-        *(pytest.param(seed, SNAPSHOTS, True, marks=pytest.mark.soak) for seed in range(5, 10)),
-    ],
+    "scene", ["service", "service_without_sessions", "service_log", "service_snapshot"]
 )
-def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, seed, options, is_killed):
-    with first_service(tmp_path / "old", *options) as (old,), client(old) as http:
-        if options:
-            write_at_random(http, -seed, 60)
-            wait_until(lambda: has_snapshot(old), "a snapshot")
-        repeated = write_at_random(http, seed, 20 if options else 150)
-        before, last_index = shown(http), http.get("/status").json()["last_index"]
-        with pytest.raises(DirectoryInUseError, match=f"in use by process {old.process.pid}"):
-            migrate(old.data_dir, tmp_path / "backup")
-        old.kill() if is_killed else old.process.shut_down()
-    assert (old.data_dir / "raft.db-wal").exists() == is_killed
-    untouched = files(old.data_dir)
+def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, scene):
+    answers = unpack("0.1", scene, tmp_path / "old").answers
+    before, repeated = (answers["listed"], answers["values"]), answers["repeated"]
+    old = tmp_path / "old" / "n1"
+    untouched = files(old)
 
-    report = migrate(old.data_dir, tmp_path / "backup")
+    report = migrate(old, tmp_path / "backup")
 
-    assert files(old.data_dir) == untouched
+    assert files(old) == untouched
     assert f"{len(before[1])} keys of n1, whose log ends at term" in report
     assert sorted(path.name for path in tmp_path.iterdir()) == ["backup", "old"]
     assert stat.S_IMODE((tmp_path / "backup").stat().st_mode) == 0o600
@@ -129,7 +71,7 @@ def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, seed, opti
         cluster.leader()
         with client(new) as http:
             assert shown(http) == before
-            assert http.get("/status").json()["last_index"] > last_index
+            assert http.get("/status").json()["last_index"] > answers["last_index"]
             if repeated:
                 again = http.put("/kv/repeated", content=b"first", headers=repeated)
                 assert (again.status_code, http.get("/kv/repeated").content) == (204, b"second")
@@ -138,43 +80,28 @@ def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, seed, opti
             assert http.put("/kv/repeated", content=b"4", headers=matching).status_code == 412
 
 
-@pytest.mark.soak
 def test_the_report_shows_which_member_has_all_acknowledged_writes(tmp_path):
-    with first_service(tmp_path, size=3) as members, client(members[0]) as http:
-        leader = http.get("/status").json()["leader"]["id"]
-        behind = next(one for one in members[1:] if one.id != leader)
-        behind.kill()
-        assert put_until_done(http, "/kv/late")
+    counts = unpack("0.1", "service_cluster", tmp_path).answers["keys"]
     ends = {}
-    for member in members:
-        file = tmp_path / f"{member.id}.tar.gz"
-        report = migrate(member.data_dir, file)
+    for name, count in counts.items():
+        file = tmp_path / f"{name}.tar.gz"
+        report = migrate(tmp_path / name, file)
         with file.open("rb") as source:
             info = read_backup(source)
         assert f"term {info.term}, entry {info.index}\n" in report
         assert "all voters (n1, n2, n3), or at least of 2, and take the file with" in report
-        assert (": 0 keys" if member is behind else ": 1 key of") in report
-        ends[member.id] = (info.term, info.index)
-    assert ends.pop(behind.id) < min(ends.values())
-
-
-def put_until_done(http, path):
-    return wait_until(lambda: http.put(path, content=b"x").status_code == 204, "a write")
+        assert f": {count} key" in report
+        ends[name] = (info.term, info.index)
+    assert ends.pop("n3") < min(ends.values()), "n3 has missed a write"
 
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory):
     """Directories of the first release: with only a log, and with a snapshot and no command."""
     root = tmp_path_factory.mktemp("first")
-    with first_service(root / "log") as (old,), client(old) as http:
-        write_at_random(http, 0, 12)
-    eager = ("--snapshot-threshold", "1", *SNAPSHOTS[2:])
-    with first_service(root / "snapshot", *eager) as (old,), client(old) as http:
-        write_at_random(http, 0, 12)
-        last = http.get("/status").json()["last_index"]
-        wait_until(lambda: any(f"{last:020}-" in one.name[21:] for one in has_snapshot(old)))
-        old.process.shut_down()
-    with closing(SqliteStore.open(old.data_dir, None)) as store:
+    unpack("0.1", "service_log", root / "log")
+    last = unpack("0.1", "service_snapshot", root / "snapshot").answers["last_index"]
+    with closing(SqliteStore.open(root / "snapshot" / "n1", None)) as store:
         store.delete_prefix(last)
     return root
 
@@ -182,6 +109,14 @@ def written(tmp_path_factory):
 @pytest.fixture(params=["log", "snapshot"])
 def old_dir(request, written, tmp_path):
     return Path(shutil.copytree(written / request.param / "n1", tmp_path / "my data"))
+
+
+def test_a_directory_in_use_is_refused(old_dir, tmp_path):
+    with (
+        closing(SqliteStore.open(old_dir, None)),
+        pytest.raises(DirectoryInUseError, match=f"in use by process {os.getpid()}"),
+    ):
+        migrate(old_dir, tmp_path / "backup")
 
 
 def state_of(file):

@@ -12,7 +12,11 @@ from itertools import groupby
 from typing import Final
 
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, ProtocolError
-from rafthttp.raft.runtime.log.stored_state import COMMITTED, encode_position
+from rafthttp.raft.runtime.log.stored_state import (
+    COMMITTED,
+    encode_position,
+    refuse_log_without_vote,
+)
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Index, Log, LogBatch, LogPosition, LogType, LogWrite
 from rafthttp.raft.wire.entries import decode_records
@@ -20,7 +24,7 @@ from rafthttp.state.sessions.envelope import HEAD, MAGIC, REQUEST, VERSION, Sess
 
 CONVERTING: Final = b"Converting"
 """Key of the index (8 bytes) and the new SHA-256 of the first record that changes. It shows after a
-crash whether the log was written: a separate stable store cannot be written in the same step."""
+crash whether the log was written."""
 
 _REQUEST_HEAD: Final = MAGIC + bytes((VERSION, REQUEST))
 _SPAN_MAX: Final = (1 << 32) - 1
@@ -31,9 +35,11 @@ def convert(store: LogStore, snapshots: SnapshotStore | None) -> None:
     """Convert the log, and store a commit index of 0, which shows that this was done.
 
     Raises:
-        DataDirectoryError: a request would be lost. Nothing was changed.
+        DataDirectoryError: a request would be lost, or a separate stable store may know that the
+            log is converted already. Nothing was changed.
         StorageError: the disk failed.
     """
+    refuse_log_without_vote(store)
     if not _is_written(store):
         newest = () if snapshots is None else snapshots.list()
         if batches := _converted(store, newest[0].index if newest else 0):

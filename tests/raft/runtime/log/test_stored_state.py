@@ -46,6 +46,7 @@ from rafthttp.raft.wire.entries import encode_log
 
 ONE: Final = Configuration((Server(ServerID("a"), ServerAddress("a:1")),))
 TWO: Final = ONE.with_server(Server(ServerID("b"), ServerAddress("b:1")))
+FIRST_TERM: Final = {HARD_STATE: encode_hard_state(HardState(1, None))}
 
 
 def log_of(first: Index, terms: Sequence[Term], hard: Term | None = None) -> MemoryStore:
@@ -282,19 +283,27 @@ def test_an_invalid_configuration_in_the_log_is_refused() -> None:
     """Without the note the log is searched for them."""
     record = encode_log(1, 1, LogType.CONFIGURATION, b"garbage")
     store = MemoryStore()
-    store.write([LogWrite({}, None, (LogBatch(1, 1, [record]),))])
+    store.write([LogWrite(FIRST_TERM, None, (LogBatch(1, 1, [record]),))])
     with pytest.raises(CorruptLogError, match="entry 1"):
         load(store, None)
 
 
 def test_an_invalid_record_in_the_log_is_refused() -> None:
     store = MemoryStore()
-    store.write([LogWrite({}, None, (LogBatch(1, 1, [b"garbage"]),))])
+    store.write([LogWrite(FIRST_TERM, None, (LogBatch(1, 1, [b"garbage"]),))])
     with pytest.raises(CorruptLogError, match="entry 1"):
         load(store, None)
     store.set({CONFIGURATIONS: msgpack.packb([[1, b"\x80"]])})
     with pytest.raises(CorruptLogError, match="entry 1"):
         load(store, None)
+
+
+def test_a_new_server_that_crashed_between_its_first_snapshot_and_its_term_starts() -> None:
+    log, snapshots = MemoryStore(), MemorySnapshotStore()
+    add(snapshots, 50, 2)
+    for _ in range(2):  # the first start resets the log
+        assert start(log, snapshots)[0].hard_state == HardState(2, None)
+    assert (log.last_index(), log.get(HARD_STATE)) == (50, None)
 
 
 def test_a_snapshot_that_replaces_the_log_is_known_as_received_at_every_later_start() -> None:

@@ -18,6 +18,7 @@ from rafthttp.raft.errors import (
     REPLACE_DATA,
     CantBootstrapError,
     CorruptLogError,
+    DataDirectoryError,
     NoUsableSnapshotError,
     ProtocolError,
     ReplicaFailedError,
@@ -168,6 +169,22 @@ def has_existing_state(log_store: LogStore, snapshot_store: SnapshotStore | None
     )
 
 
+def refuse_log_without_vote(log_store: LogStore) -> None:
+    """Raise `DataDirectoryError` if a separate stable store has the values of this log.
+
+    Release 0.1 allowed that. The term alone may be missing, after a crash behind the first snapshot
+    that a server received. But the configurations are written together with the log.
+    """
+    has_values = any(log_store.get(key) is not None for key in (HARD_STATE, CONFIGURATIONS))
+    if log_store.last_index() > 0 and not has_values:
+        raise DataDirectoryError(
+            "the log store has entries, but not this server's term and vote, so the server could"
+            " vote twice in one term. The data are unchanged. If the program had a separate"
+            ' stable_store, copy its values into the log store; the page "Upgrade" has the code.'
+            " A log store of your own must keep the values of each LogWrite"
+        )
+
+
 def bootstrap(
     log_store: LogStore,
     snapshot_store: SnapshotStore | None,
@@ -216,8 +233,10 @@ def load(
     Raises:
         CorruptLogError: the log is damaged, or entries between the snapshot and the log are missing
             (S10).
-        StorageError: there are snapshots, but none can be restored (S9).
+        StorageError: there are snapshots, but none can be restored (S9); or the store lacks the
+            term and the vote.
     """
+    refuse_log_without_vote(log_store)
     snapshot = restore_newest(
         snapshot_store, restore, log_store.first_index(), log_store.last_index()
     )

@@ -9,6 +9,7 @@ import pytest
 
 from harness.waiting import until
 from rafthttp.client.local_socket import LocalSocket
+from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.host.protocol.client_frames import ClientHello, greeting
 from rafthttp.http import ForwardResponse
@@ -17,6 +18,7 @@ from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.version import VERSION
 
 HELLO = ClientHello("ann")
 
@@ -76,6 +78,22 @@ async def test_calls_of_any_size_get_their_own_answers_on_kept_connections():
             assert answers == [(200, body) for body in bodies]
         assert len(ends.sockets) == 4 + 1  # the last one is watched
         assert {(one.op, one.client) for one in ends.requests} == {("call", "ann")}
+
+
+async def test_the_member_learns_the_release_of_a_client():
+    hellos = []
+    async with connected() as ends:
+        ends.member._find_refusal = hellos.append
+        await ends.client.attempt(b"", 60)
+    assert {hello.version for hello in hellos} == {VERSION}
+
+
+async def test_a_member_whose_welcome_has_no_view_is_too_old(monkeypatch):
+    monkeypatch.setattr(LocalClients, "_get_view", lambda _: None)
+    async with connected() as ends:
+        with pytest.raises(NoMemberError, match="too old for this client"):
+            await ends.client.attempt(b"", 60)
+        assert not ends.requests
 
 
 async def test_a_request_that_is_too_large_is_refused():

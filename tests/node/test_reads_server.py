@@ -32,6 +32,7 @@ from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.node import reads_server
 from rafthttp.support.frames import framed, receive_descriptors, receive_frame
+from rafthttp.version import VERSION
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux can seal a file")
 
@@ -146,6 +147,19 @@ async def test_a_claim_needs_the_key_the_cluster_and_the_clock(tmp_path, directo
 
 
 @pytest.mark.slow
+async def test_a_reader_says_its_release(listener, monkeypatch):
+    judge, versions = reads_server.ReadsServer._judge, []
+
+    def note_version(server, challenge, claim):
+        versions.append(claim.version)
+        return judge(server, challenge, claim)
+
+    monkeypatch.setattr(reads_server.ReadsServer, "_judge", note_version)
+    async with run_member(listener), AsyncClient(address_of(listener)) as client:
+        await read_locally(client, "first")
+    assert set(versions) == {VERSION}
+
+
 async def test_local_reads_see_writes_and_survive_a_restart_of_either_side(listener):
     async with AsyncClient([address_of(listener)]) as client:
         async with run_member(listener) as node:

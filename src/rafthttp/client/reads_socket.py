@@ -18,6 +18,7 @@ from rafthttp.host.place.reads_dir import MESSAGE_BYTES_MAX, Challenge, Claim, V
 from rafthttp.http.security.roles import Role
 from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.support.frames import framed, receive_frame
+from rafthttp.version import VERSION
 
 
 class ReadsSocket:
@@ -62,7 +63,8 @@ class ReadsSocket:
             raise ConnectionError("no member has answered a call with its cluster's id yet")
         self._access.ensure_open()
         key = self._access.key_file.keys(self._access.lines)[0]  # it signs the calls, too
-        claim = Claim(os.urandom(reads_dir.NONCE_BYTES), cluster_id, reads_dir.read_clock_offset())
+        nonce = os.urandom(reads_dir.NONCE_BYTES)
+        claim = Claim(nonce, cluster_id, reads_dir.read_clock_offset(), version=VERSION)
         claim.proof = make_proof(key, Role.CLIENT, challenge, claim)
         sock.sendall(framed(claim))
         verdict = await receive_frame(sock, Verdict, MESSAGE_BYTES_MAX)

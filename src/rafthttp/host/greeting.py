@@ -18,8 +18,8 @@ from rafthttp.features.answered import Answered
 from rafthttp.host.launch import POLL_SECONDS
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.processes import Process
-from rafthttp.host.protocol.client_frames import ClientHello
-from rafthttp.host.protocol.messages import FEATURE, WORKER, Hello, Welcome
+from rafthttp.host.protocol.client_frames import ClientHello, feature_greeting
+from rafthttp.host.protocol.messages import WORKER, Hello, Welcome
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.support.frames import framed, read_frame
 
@@ -88,7 +88,7 @@ def connect_feature(
     """
     with ExitStack() as stack:
         sock = stack.enter_context(place().connect(0))
-        sock.sendall(FEATURE + framed((name, hello)))
+        sock.sendall(feature_greeting(name, hello))
         stack.pop_all()
     return sock
 

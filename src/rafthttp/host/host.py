@@ -59,6 +59,7 @@ from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 from rafthttp.support.frames import framed
 from rafthttp.system import HAS_MEMBER_PROCESS, needs_unix
+from rafthttp.version import VERSION
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -577,6 +578,7 @@ class Host:
             self.origin.file.encode(errors="backslashreplace").decode(),
             has_started_up=self._has_started_up,
             start_up_failure=self._start_up_failure,
+            version=VERSION,
         )
         if is_guest:
             return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)

@@ -38,12 +38,16 @@ class Challenge(Struct):
 
 
 class Claim(Struct):
-    """The reader's own random bytes, the cluster that answers its calls, and its clock."""
+    """The reader's own random bytes, the cluster that answers its calls, and its clock.
+
+    `version` is its release of raft-http. Release 0.12 sends none.
+    """
 
     nonce: bytes
     cluster_id: str
     clock_offset: str
     proof: bytes = b""
+    version: str = ""
 
 
 class Verdict(Struct):

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import msgspec
 
-from rafthttp.host.protocol.messages import CLIENT
+from rafthttp.host.protocol.messages import CLIENT, FEATURE
 from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.streams.call_frames import frame
 from rafthttp.support.frames import framed
+from rafthttp.version import VERSION
 
 
 class ClientHello(msgspec.Struct, frozen=True):
@@ -25,6 +26,7 @@ class ClientHello(msgspec.Struct, frozen=True):
         address: the address that its node was given, if any.
         run_id: comes from the `Signpost` by which the client has found this socket, if any.
         cluster_id: a member of another cluster gives the client no connection to a feature.
+        version: the client's release of raft-http. Release 0.12 sends none.
     """
 
     name: str
@@ -32,6 +34,7 @@ class ClientHello(msgspec.Struct, frozen=True):
     address: str | None = None
     run_id: bytes | None = None
     cluster_id: str = ""
+    version: str = ""
 
 
 class ClientWelcome(msgspec.Struct, frozen=True):
@@ -52,7 +55,12 @@ class ClientWelcome(msgspec.Struct, frozen=True):
 
 def greeting(hello: ClientHello) -> bytes:
     """Return the first bytes of a client."""
-    return CLIENT + framed(hello)
+    return CLIENT + framed(msgspec.structs.replace(hello, version=VERSION))
+
+
+def feature_greeting(name: str, hello: ClientHello) -> bytes:
+    """Return the first bytes of a connection to the feature with a name."""
+    return FEATURE + framed((name, msgspec.structs.replace(hello, version=VERSION)))
 
 
 def welcome(memory: bytes, refusal: str | None = None, view: ClusterView | None = None) -> bytes:

@@ -56,6 +56,7 @@ class Hello(msgspec.Struct, frozen=True):
         takes_column: whether it has a use for a `Welcome.column`.
         has_started_up: whether its application's lifespan has started up; None before that begins.
         start_up_failure: why that has failed, if another worker would fail, too.
+        version: its release of raft-http. Release 0.12 sends none.
     """
 
     pid: int
@@ -73,6 +74,7 @@ class Hello(msgspec.Struct, frozen=True):
     takes_column: bool = False
     has_started_up: bool | None = None
     start_up_failure: str | None = None
+    version: str = ""
 
     @property
     def is_guest(self) -> bool:

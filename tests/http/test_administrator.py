@@ -2,10 +2,17 @@
 
 import pytest
 
+from rafthttp.http import new_secret
 from rafthttp.http.administrator import Administrator, PauseStateError
 from rafthttp.http.headers import Headers
 from rafthttp.http.outgoing.connection import ClientResponse
-from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
+from rafthttp.raft.errors import (
+    ConfigError,
+    ForwardError,
+    MembershipError,
+    Outcome,
+    PeerUnreachableError,
+)
 
 MEMBER = "127.0.0.1:1"
 
@@ -63,3 +70,12 @@ async def test_an_error_shows_whether_it_states_the_pause(
     with pytest.raises(kind) as caught:
         await asking.pause_release(MEMBER, 60)
     assert isinstance(caught.value, PauseStateError) is states_pause
+
+
+async def test_a_url_whose_option_ssl_would_encrypt_nothing_is_refused():
+    async def dial(*_):
+        pytest.fail("it has connected in plain text")
+
+    async with Administrator([new_secret()], dial) as administrator:
+        with pytest.raises(ConfigError, match="ssl would encrypt nothing"):
+            await administrator.overview("rafthttp://127.0.0.1:1?ssl=true", 1)

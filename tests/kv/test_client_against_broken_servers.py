@@ -244,3 +244,12 @@ def test_a_url_is_needed(urls: str | list[str]) -> None:
 def test_an_invalid_url_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"is not http\[s\]://HOST:PORT"):
         KVClient([text])
+
+
+@pytest.mark.parametrize(
+    "text", ["127.0.0.1:1?tls=true", "http://127.0.0.1:1/app?ssl=true", "http://me:1234?ab@h:1"]
+)
+def test_a_url_with_an_option_is_refused_and_not_shown(text: str) -> None:
+    with pytest.raises(ValueError, match="for TLS, write https://HOST:PORT") as raised:
+        KVClient([text])
+    assert "1234" not in str(raised.value)

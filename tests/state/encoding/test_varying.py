@@ -3,6 +3,8 @@
 import importlib.util
 import itertools
 import sys
+import types
+import uuid
 from datetime import datetime
 
 import msgspec
@@ -57,6 +59,9 @@ VARYING = [
     "secrets.token_hex(8)",
     "random.random()",
     "stamp()",
+    "time.process_time()",
+    "random.Random().random()",
+    "random.SystemRandom().randint(1, 9)",
 ]
 CONSTANT = [
     "datetime(2030, 1, 1)",
@@ -66,6 +71,7 @@ CONSTANT = [
     "time.strftime('%Y', time.gmtime(0))",
     "os.environ.get('PATH', str(new_id()))",
     "FIXED or new_id()",
+    "random.Random(7).random()",
     "None",
     "1.5",
 ]
@@ -129,6 +135,26 @@ async def test_only_a_node_that_keeps_its_data_refuses_and_the_correction_starts
     later = load(MODEL % "None\n    id: UUID = new_id()")
     with pytest.raises(ReplicaFailedError, match=r"default of Order\.id is new_id\(\)"):
         await order(later, tmp_path / "data")
+
+
+@pytest.mark.slow
+async def test_a_new_id_of_another_library_is_refused_and_data_with_one_still_open(
+    load, tmp_path, monkeypatch
+):
+    bson = types.ModuleType("bson")
+    bson.ObjectId = lambda given=None: given or uuid.uuid4().hex
+    monkeypatch.setitem(sys.modules, "bson", bson)
+    source = "from bson import ObjectId\n" + MODEL
+    assert await order(load(source % "ObjectId('a')"), tmp_path / "fixed") == ["a"]
+    wrong = load(source % "ObjectId()")
+    with pytest.raises(ReplicaFailedError, match=r"Order\.at is ObjectId\(\).*Use None or a"):
+        await order(wrong, tmp_path / "data")
+
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(VaryingDefaults, "cause", lambda *_: None)
+        stored = await order(wrong, tmp_path / "data")
+    monkeypatch.setenv(VARIABLE, "Order.at")
+    assert (await order(load(source % "ObjectId()"), tmp_path / "data"))[:1] == stored
 
 
 @pytest.mark.slow

@@ -22,31 +22,37 @@ _IMPORT_SECONDS: Final = 60.0
 """So long before this module, an application may have imported its classes."""
 
 _FUNCTIONS: Final = {
-    "time": "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns",
+    "time": (
+        "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns clock_gettime"
+        " clock_gettime_ns process_time process_time_ns thread_time thread_time_ns"
+    ),
     "uuid": "uuid1 uuid4 uuid6 uuid7",
     "secrets": "token_bytes token_hex token_urlsafe randbelow randbits choice",
-    "random": "random randint randrange randbytes getrandbits uniform choice choices",
+    "random": "random randint randrange randbytes getrandbits uniform choice choices SystemRandom",
     "os": "urandom getpid",
     "django.utils.timezone": "now",
     "django.utils.crypto": "get_random_string",
     "pendulum": "now today",
     "arrow": "now utcnow",
 }
-"""By their modules. Each call returns another value.
-
-A node refuses a default that calls one, so a further name would stop programs that start today.
-A name that only pytest's summary should know belongs in `testing/determinism/sources.py`.
-"""
-_WITHOUT_TIME: Final = {
+"""By their modules. Each call returns another value."""
+_WITHOUT_INPUT: Final = {
     "time": {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1},
     "django.utils.timezone": {"localtime": 0, "localdate": 0},
+    "random": {"Random": 0},
+    "bson": {"ObjectId": 0},
+    "nanoid": {"generate": 0},
+    "shortuuid": {"uuid": 0},
+    "ulid": {"ULID": 0, "new": 0},
+    "uuid6": {"uuid6": 0, "uuid7": 0},
+    "uuid_utils": {"uuid4": 0, "uuid7": 0},
 }
-"""These read the clock if they have so many arguments."""
+"""These read the clock or a random source if they have so many arguments."""
 OF_DATES: Final = ("now", "utcnow", "today")
 """These methods of the classes for dates read the clock."""
 _LOOKUPS: Final = ("get", "getenv", "setdefault", "config", "env")
 """A function with such a name may ignore its fallback."""
-_WORDS: Final = re.compile(r"now|today|time|uuid|secrets|random|getpid|localdate")
+_WORDS: Final = re.compile(r"now|today|time|uuid|secrets|random|getpid|localdate|bson|nanoid|ulid")
 """A source without any of these is not parsed."""
 
 
@@ -197,15 +203,15 @@ def _varies(call: ast.Call, tree: ast.Module, names: dict[str, Any]) -> bool:
 def varying_module(function: Any, argument_count: int) -> str | None:
     """Return the module of a function whose every call returns another value, or else None."""
     for module, functions in _FUNCTIONS.items():
-        if is_among(function, module, functions.split()):
+        if _is_among(function, module, functions.split()):
             return module
-    for module, counts in _WITHOUT_TIME.items():
-        if is_among(function, module, [one for one in counts if counts[one] == argument_count]):
+    for module, counts in _WITHOUT_INPUT.items():
+        if _is_among(function, module, [one for one in counts if counts[one] == argument_count]):
             return module
     return None
 
 
-def is_among(function: Any, module: str, names: list[str]) -> bool:
+def _is_among(function: Any, module: str, names: list[str]) -> bool:
     """Return whether a module, if it is imported, has a function under one of some names."""
     return any(getattr(sys.modules.get(module), one, None) is function for one in names)
 

@@ -7,7 +7,7 @@ from datetime import date
 from types import BuiltinMethodType, MethodType
 from typing import Any, Final
 
-from rafthttp.state.encoding.varying import OF_DATES, is_among, varying_module
+from rafthttp.state.encoding.varying import OF_DATES, varying_module
 
 _FOR_TIME: Final = "use self.entry.time"
 _FOR_ID: Final = (
@@ -23,48 +23,27 @@ _BY_MODULE: Final = {
     "pendulum": _FOR_TIME,
     "arrow": _FOR_TIME,
     "uuid": _FOR_ID,
+    "bson": _FOR_ID,
+    "nanoid": _FOR_ID,
+    "shortuuid": _FOR_ID,
+    "ulid": _FOR_ID,
+    "uuid6": _FOR_ID,
+    "uuid_utils": _FOR_ID,
     "random": FOR_RANDOM,
 }
 """The others make secrets, for which `self.entry.random` is too easy to predict."""
 
-_FURTHER_CLOCKS: Final = [
-    "clock_gettime",
-    "clock_gettime_ns",
-    "process_time",
-    "process_time_ns",
-    "thread_time",
-    "thread_time_ns",
-]
-"""The clocks of `time` that `varying_module` does not know."""
-
-_OF_IDS: Final = {
-    "bson": ["ObjectId"],
-    "nanoid": ["generate"],
-    "shortuuid": ["uuid"],
-    "ulid": ["ULID", "new"],
-    "uuid6": ["uuid6", "uuid7"],
-    "uuid_utils": ["uuid4", "uuid7"],
-}
-"""Without arguments, these make a new id."""
-
 
 def advice_for(function: Any, argument_count: int) -> str | None:
     """Return what to write in place of a call, or None if every member gets the same from it."""
+    if function is random.SystemRandom:
+        return _FOR_OTHERS
     if (module := varying_module(function, argument_count)) is not None:
         return _BY_MODULE.get(module, _FOR_OTHERS)
-    if is_among(function, "time", _FURTHER_CLOCKS):
-        return _FOR_TIME
     owner = owner_of(function)
     if issubclass(type(owner), type) and issubclass(owner, date) and function.__name__ in OF_DATES:
         return _FOR_TIME
-    if function is random.SystemRandom:
-        return _FOR_OTHERS
-    if argument_count:
-        return None
-    if function is random.Random:
-        return FOR_RANDOM
-    is_id = any(is_among(function, module, names) for module, names in _OF_IDS.items())
-    return _FOR_ID if is_id else None
+    return None
 
 
 def generator_of(function: Any) -> random.Random | None:

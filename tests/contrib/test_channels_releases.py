@@ -1,4 +1,4 @@
-"""Processes of a release and of today reach each other's sockets, on members of either."""
+"""Processes of the previous release and of today reach each other's sockets, on any member."""
 
 import json
 import subprocess
@@ -8,14 +8,7 @@ import pytest
 
 from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
-from harness.releases.library import (
-    FIRST_WITH_QUEUES,
-    ROOT,
-    Library,
-    build,
-    name_of,
-    releases_since,
-)
+from harness.releases.library import PREVIOUS, ROOT, Library, build
 from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -56,10 +49,9 @@ def start_peer(library, cluster):
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
-def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(commit, tmp_path):
+def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(tmp_path):
     (tmp_path / "peer.py").write_text(PEER)
-    earlier = build(commit)
+    earlier = build(PREVIOUS)
     today = Library("today", ROOT / "src")
     with (
         TypedCluster(tmp_path, 1, module="theatre") as cluster,

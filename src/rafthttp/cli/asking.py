@@ -80,7 +80,7 @@ def find_member(
 
 
 def _is_outside_cluster(overview: dict[str, Any]) -> bool:
-    # The overview of earlier releases has no field for this.
+    # The overview of release 0.12 has no field for this.
     return "is not a member" in overview["headline"]
 
 

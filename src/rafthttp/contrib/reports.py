@@ -96,4 +96,4 @@ def host_outage(node: Node[Any] | None, seconds: float | None = None) -> float:
         reply = ask_blocking(node.process.place(), OUTAGE, question, _OUTAGE_SECONDS)
     except (OSError, RaftHttpError):
         return 0
-    return float(reply.value or 0)  # a member of release 0.3 has no such question
+    return float(reply.value)

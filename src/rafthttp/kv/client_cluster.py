@@ -1,6 +1,6 @@
 """`ClientCluster`: the cluster of a `KVClient`, which it leaves by the same rules as a `Client`.
 
-The nodes enforce the choice (`cluster_check.py`). Those of release 0.8 and earlier serve everybody.
+The nodes enforce the choice (`cluster_check.py`).
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ _IDEMPOTENCY_KEY: Final = HEADER.lower().encode("ascii")
 _OPTIONS: Final = frozenset({_IDEMPOTENCY_KEY, b"if-match", b"if-none-match"})
 _ETAG: Final = re.compile(r'(?:W/)?"[^"]*"|\*')  # RFC 9110 §8.8.3
 _METHODS: Final = ("GET", "HEAD", "PUT", "DELETE")
-# A POST is a PUT that must have a ttl. Earlier releases refuse it, but ignore the ttl of a PUT.
+# A POST is a PUT that must have a ttl. A `KVClient` of release 0.12 sends it.
 _STORING: Final = ("PUT", "POST")
 
 _Answer: TypeAlias = tuple[int, list[tuple[bytes, bytes]], bytes]

@@ -102,7 +102,7 @@ _PATHS: Final[dict[str, Any]] = {
             },
         },
         "put": _store("Store the body.", needs_ttl=False),
-        "post": _store("Store the body with a ttl. Earlier releases refuse it.", needs_ttl=True),
+        "post": _store("Store the body with a ttl.", needs_ttl=True),
         "delete": {
             "summary": "Delete a key. A missing key is not an error.",
             "parameters": [_IDEMPOTENCY_KEY],

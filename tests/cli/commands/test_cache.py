@@ -16,8 +16,6 @@ from django.contrib.sessions.backends import cache as session_engine
 from flask import Flask, session
 from flask_caching import Cache as FlaskCache
 
-from harness.releases.clusters import TypedCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, build
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import wait_until
 from rafthttp import Client, Outcome, TimedOutError, cli
@@ -436,30 +434,6 @@ async def test_nothing_is_done_without_a_quorum(tmp_path, capsys):
             assert await to_thread(cli.run, ["cache", verb, "default", *rest, *at]) == 3
             assert "rafthttp status" in capsys.readouterr().err
         assert await node.cache.get("menu", stale=True) == "soup"
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_a_member_of_release_0_10_serves_whole_namespaces(tmp_path, capsys, monkeypatch):
-    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
-    with TypedCluster(tmp_path, module="theatre") as cluster, Client(cluster.members) as client:
-        cluster.start(build(FIRST_WITH_CONVERTERS))
-        cluster.write(1)
-        client.cache.namespace("django/other").set_many({":1:a": "soup", ":1:b": "tea"})
-
-        def run(*words, code=0, path=""):
-            url = f"rafthttp://{cluster.members[0]}{path}"
-            assert cli.run(["cache", *words, "--url", url]) == code
-            output = capsys.readouterr()
-            assert "before release 0.11 needs the whole name" in output.err
-            return output.out
-
-        assert run("keys", "django/other") == ":1:a\n:1:b\n"
-        assert run("get", "django/other", "a", "--raw") == "soup"
-        assert run("delete", "django/other", "a") == "Deleted ':1:a' in django/other\n"
-        assert run("clear", "django", "--yes", code=1) == ""
-        assert run("clear", "django/other", "--yes", code=1, path="/staging") == ""
-        assert run("clear", "django/other", "--yes") == "Deleted keys of django/other: 1\n"
 
 
 @pytest.mark.slow

@@ -11,11 +11,9 @@ from contextlib import asynccontextmanager
 import pytest
 from pydantic import SecretStr
 
-from harness.releases.clusters import TypedCluster
-from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import AsyncClient, Client, QueueFullError, cli
+from rafthttp import AsyncClient, QueueFullError, cli
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.feature import shortened
 from rafthttp.features.queues import calls
@@ -178,30 +176,6 @@ async def test_a_pipe_gets_the_largest_body_exactly_and_a_terminal_only_text(
         assert await show_raw(largest) == largest
         monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
         assert await show_raw(ODD.encode()) == f"{SHOWN}\n".encode()
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_a_member_of_release_0_6_gives_beginnings_without_secrets(tmp_path, capsys, monkeypatch):
-    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
-    with TypedCluster(tmp_path, module="theatre") as cluster, Client(cluster.members) as client:
-        cluster.start(build(FIRST_WITH_QUEUES))
-        cluster.write(1)
-        short = client.enqueue("mail", "ada", SecretStr("hunter2"))
-        long = client.enqueue("mail", "bob", SecretStr("hunter2" * 50))
-
-        def show(*flags, code=0):
-            words = ["queue", "show", "task/mail", "--url", cluster.members[0], *flags]
-            assert cli.run(words) == code
-            return capsys.readouterr()
-
-        shown = show("--json")
-        bodies = [json.loads(line)["body"] for line in shown.out.splitlines()]
-        assert bodies == ["('ada', ***)", "('bob', ***, …)"]
-        assert "first 200 bytes" in shown.err
-        assert "hunter2" in show(f"--message={short}", "--raw", "--json").out
-        assert show(f"--message={long}", "--raw", code=1).out == ""
-        assert "among the first 1,000" in show("--message=99", code=1).err
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 from harness.hosts.servers import TODAY
 from harness.raft.byte_search import files_with
 from harness.releases.clusters import KeyValueCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, FIRST_WITH_PAUSES, build
+from harness.releases.library import PREVIOUS, build
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import StateMachine, cli, command
@@ -303,29 +303,12 @@ def test_a_killed_member_of_the_key_value_service_erases_and_is_killed_again(tmp
 
 @pytest.mark.wide
 @pytest.mark.process
-def test_a_member_of_release_0_10_does_not_seem_to_have_erased(tmp_path, capsys):
-    with KeyValueCluster(tmp_path, 1) as cluster:
-        cluster.start(build(FIRST_WITH_CONVERTERS))
-        at = "--url", cluster.members[0], "--secret-file", str(tmp_path / "secret")
-        assert cli.run(["snapshot", "--erase", *at]) == 1
-        output = capsys.readouterr()
-        assert not output.out
-        assert "has erased nothing: its raft-http is older than 0.11" in output.err
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_all_tells_the_members_of_earlier_releases_apart(tmp_path, capsys):
+def test_all_also_erases_on_members_of_the_previous_release(tmp_path, capsys):
     with KeyValueCluster(tmp_path) as cluster:
-        libraries = TODAY, build(FIRST_WITH_PAUSES), build(FIRST_WITH_CONVERTERS)
-        cluster.start(libraries[-1])
+        cluster.start(build(PREVIOUS))
         cluster.write()
-        for library, member in zip(libraries[:2], cluster.members, strict=False):
-            cluster.start(library, member)
+        cluster.start(TODAY, cluster.members[0])
         at = "--url", ",".join(cluster.members), "--secret-file", str(tmp_path / "secret")
-        assert cli.run(["snapshot", "--erase", "--all", "--json", *at]) == 1
-        members = {each["address"]: each for each in json.loads(capsys.readouterr().out)["members"]}
-        today, of_0_11, of_0_10 = (members[address] for address in cluster.members)
-        assert today["erasure"]["is_shared_memory_cleared"]
-        assert not of_0_11["erasure"]["is_shared_memory_cleared"]
-        assert "older than 0.11" in of_0_10["error"]
+        assert cli.run(["snapshot", "--erase", "--all", "--json", *at]) == 0
+        members = json.loads(capsys.readouterr().out)["members"]
+        assert {each["address"] for each in members if each["erasure"]} == set(cluster.members)

@@ -13,7 +13,7 @@ from kombu.utils.json import register_type
 
 from harness.queues import celery_results
 from harness.queues.celery_results import app_with
-from rafthttp import EntryTooLargeError, Outcome, TimedOutError, VersionError
+from rafthttp import EntryTooLargeError, Outcome, TimedOutError
 from rafthttp.contrib.celery import batches
 from rafthttp.contrib.clients import AdapterCluster, cluster_for
 from rafthttp.features.queues import calls, operations, timely
@@ -411,9 +411,8 @@ def test_a_policy_that_retries_any_error_repeats_only_one_task(app, member, requ
 
 @pytest.mark.slow
 @pytest.mark.varying
-@pytest.mark.parametrize("error", [VersionError("too new"), EntryTooLargeError("too large")])
-def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, requests, error):
-    requests.faults = {1: raising(error), 4: OUTAGE}
+def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, requests):
+    requests.faults = {1: raising(EntryTooLargeError("too large")), 4: OUTAGE}
     group(tasks(app, range(8))).apply_async()
     assert requests.lengths == [1, 4] + [1] * 8
     assert stored(member) == list(range(8))

@@ -82,7 +82,7 @@ def fail_dead_letter(app: Any, message: Any) -> None:
         return
     cause = message.delivery.error
     error: Exception = TaskError(f"the task is a dead letter: {cause}")
-    # A dead letter stores only this text, and a worker of an earlier release may have written it.
+    # A dead letter stores only this text.
     if cause == describe_unknown_task(request.task):
         error = NotRegistered(request.task)
     is_last_attempt = message.delivery.attempts + 1 >= _ERRBACK_ATTEMPTS_MAX

@@ -106,10 +106,7 @@ def _final_key(result_id: str, status: str) -> str:
 
 
 def _shorten_record(record: Record) -> Record:
-    """Return a record without its arguments, and with only the end of its last error.
-
-    The arguments get no placeholder, because a worker of release 0.6 would call the task with it.
-    """
+    """Return a record without its arguments, and with only the end of its last error."""
     shortened = {name: value for name, value in record.items() if name not in ("args", "kwargs")}
     shortened["errors"] = [
         error | {"traceback": "…" + error["traceback"][-_SHORT_TRACEBACK_LENGTH:]}

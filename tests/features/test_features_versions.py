@@ -7,7 +7,6 @@ import msgspec
 import pytest
 
 from harness.releases import log_parts
-from harness.releases.library import STATE_VERSIONS
 from harness.releases.log_rules import (
     RECIPE,
     find_unapplied,
@@ -20,12 +19,13 @@ from rafthttp.features.locks.state import Claim, Locks
 from rafthttp.features.queues import operations
 from rafthttp.features.queues.operations import Put, PutBatch, PutRevocable, PutTraced, Revive
 from rafthttp.raft.types import LogType
+from rafthttp.state.builtin.versions import OLDEST_SERVED
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.since import SINCE, Since, newest_version, since, version_of
 
 MODULES = log_parts.list_operation_modules()
-RELEASED = max(STATE_VERSIONS.values())
+RELEASED = max(log_parts.read_record())
 
 
 def assert_none(faults):
@@ -42,9 +42,9 @@ def test_each_operation_has_an_effect_of_its_own(feature):
     assert_none(find_unapplied(feature, MODULES[feature]))
 
 
-def test_the_record_has_each_release():
-    missing = set(STATE_VERSIONS.values()) - set(log_parts.read_record())
-    assert not missing, "run `python -m harness.releases.log_parts` with the code of the release"
+def test_the_record_ends_with_the_previous_release():
+    advice = "run `python -m harness.releases.log_parts` with the code of the release"
+    assert RELEASED == OLDEST_SERVED, advice
 
 
 @pytest.mark.parametrize("feature", MODULES)

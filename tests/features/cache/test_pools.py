@@ -9,7 +9,7 @@ from harness.stored_states import check_cache
 from harness.suite.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
-from rafthttp.features.cache.records import BY_SIZE_SINCE
+from rafthttp.features.cache.records import ALL_POOLED_SINCE, BY_SIZE_SINCE
 from rafthttp.features.cluster_state import ClusterState
 
 
@@ -151,6 +151,7 @@ def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeyp
             assert release(copies, number).get("lockout") is None
         with pytest.raises(OverloadedError):
             release(copies, 3).set("a", 1)
+    monkeypatch.setattr(ClusterState, "version", ALL_POOLED_SINCE - 1)
     copies.upgrade()
     release(copies, 0).set("lockout", 3)
     release(copies, 3).set("a", bytes(90_000))
@@ -160,6 +161,52 @@ def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeyp
     for key in "def":
         release(copies, 0).set(key, bytes(45_000))
     assert list(copies.state.namespaces["django:0/other"].records) == ["lockout", "e", "f"]
+
+
+@pytest.mark.parametrize("between", [[], [ALL_POOLED_SINCE - 1]])
+def test_earlier_namespaces_join_their_pool_without_a_loss_and_then_share_its_limit(
+    between, monkeypatch
+):
+    monkeypatch.setattr(ClusterState, "version", BY_SIZE_SINCE - 1)
+    copies = Copies()
+    for number in range(2):
+        release(copies, number).set("lockout", 3)
+        release(copies, number).set("a", bytes(40_000))
+    copies.cache.set("page", bytes(40_000))
+    for version in [*between, ALL_POOLED_SINCE]:
+        monkeypatch.setattr(ClusterState, "version", version)
+        copies.upgrade()
+    spaces = copies.state.namespaces
+    assert all(space.is_by_size for space in spaces.values())
+    assert [list(space.records) for space in spaces.values()] == [["lockout", "a"]] * 2 + [["page"]]
+    pooled_bytes = spaces["django:0/other"].size_bytes + spaces["django:1/other"].size_bytes
+    assert copies.state.pool_bytes == {"other": pooled_bytes}
+
+    release(copies, 1).set("b", bytes(40_000))  # its own limit would have room for that
+    assert release(copies, 0).get_many(["lockout", "a"]) == {"lockout": 3}
+    assert list(release(copies, 1).get_many(["lockout", "a", "b"])) == ["lockout", "a", "b"]
+
+
+def test_keys_keep_their_ages_when_their_namespace_joins_a_pool(monkeypatch):
+    monkeypatch.setattr(ClusterState, "version", BY_SIZE_SINCE - 1)
+    copies = Copies()
+    for number in range(2):
+        release(copies, number).set("lockout", 3)
+    monkeypatch.setattr(ClusterState, "version", ALL_POOLED_SINCE - 1)
+    copies.upgrade()
+    for number, keys in enumerate(["a", "abc"]):
+        for key in keys:
+            release(copies, number).set(key, bytes(9000))
+
+    def list_ages():
+        spaces = copies.state.namespaces.values()
+        return [space.large_ages(copies.state._written_bytes(space)) for space in spaces]
+
+    ages = list_ages()
+    assert [sum(own.values()) > 18_000 for own in ages] == [False, True]
+    monkeypatch.undo()
+    copies.upgrade()
+    assert list_ages() == ages
 
 
 @pytest.mark.slow

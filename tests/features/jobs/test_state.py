@@ -10,7 +10,7 @@ from rafthttp import Log, VersionError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.schedules import Every, Once
-from rafthttp.features.jobs.state import Run, Runs
+from rafthttp.features.jobs.state import ONCE_IN_PLANS_SINCE, Plan, Run, Runs
 from rafthttp.features.jobs.status import status_of
 from rafthttp.raft.types import LogType
 
@@ -73,7 +73,10 @@ def test_attempts_are_recorded_only_when_all_members_know_them() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("due", [0, 2000])
 @pytest.mark.parametrize("ends", ["before", "after", "never"])
-def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(due, ends) -> None:
+def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(
+    due, ends, monkeypatch
+) -> None:
+    monkeypatch.setattr(ClusterState, "version", ONCE_IN_PLANS_SINCE - 1)
     cluster = Cluster()
     if due:
         assert cluster.begin(1000) == "done"
@@ -84,7 +87,24 @@ def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(due, e
     cluster.call(ClusterState.declare, {"job": "any"}, [])
     if ends == "after":
         cluster.call(ClusterState.end, "job", due)
+    monkeypatch.undo()
+    cluster.members.deploy(Empty)
+    cluster.upgrade()
     assert cluster.attempt(due).answer == ("begun" if ends == "never" else "done")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("once", ["begun", "done"])
+def test_the_upgrade_moves_a_run_with_once_into_a_plan(once) -> None:
+    cluster = Cluster()
+    cluster.begin(0)
+    if once == "done":
+        cluster.call(ClusterState.end, "job", 0)
+    cluster.upgrade()
+    for member in (*cluster.members.members, cluster.members.replayed()):
+        assert member.fsm.cluster.runs == {}
+        assert member.fsm.cluster.plans == {"job": Plan("once", since=0, once=once)}
+    assert cluster.attempt(0).answer == once
 
 
 @pytest.mark.slow

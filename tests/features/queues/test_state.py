@@ -14,6 +14,7 @@ from rafthttp import QueueFullError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, dispatch, records, ring
 from rafthttp.features.queues.operations import Event
+from rafthttp.legacy.queues import open_lanes
 
 
 class Shop(StateMachine):
@@ -310,7 +311,7 @@ def could_get_more(state, consumer, queue):
     waiting = queue.waiting.values()
     if state._active_version < records.ENDINGS_SINCE:
         lanes = {records.LANE_BY_LOSSES[message.losses] for message in waiting}
-        return consumer.has_room and lanes & set(consumer.open_lanes)
+        return consumer.has_room and lanes & set(open_lanes(consumer))
     return consumer.has_room and not consumer.held and any(not message.label for message in waiting)
 
 

@@ -18,6 +18,7 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import TaskSignature
 from rafthttp.features.queues.operations import Join, Work
+from rafthttp.state.builtin.versions import EXACT_SNAPSHOTS_SINCE
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.replay import Checkpoint, ReplayCheck
@@ -302,7 +303,7 @@ def test_a_member_warns_once_of_a_new_attribute_that_a_task_does_not_get(caplog)
 
 @pytest.mark.slow
 @pytest.mark.varying
-def test_a_cluster_from_format_1_takes_what_its_snapshots_replace():
+def test_a_cluster_from_format_1_has_taken_what_its_snapshots_replaced(monkeypatch):
     class Name(str):
         __slots__ = ()
 
@@ -314,6 +315,7 @@ def test_a_cluster_from_format_1_takes_what_its_snapshots_replace():
             self.enqueue("remind", self.names)
             self.names.append(Name("ann"))
 
+    monkeypatch.setattr(ClusterState, "version", EXACT_SNAPSHOTS_SINCE - 1)
     members = Members(Names, format_number=1)
     members.apply(members.first.fsm.activation())
     members.call(Names.add)

@@ -8,7 +8,15 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final
 
-from rafthttp.features.cache.policies import AGE, EVEN_SESSIONS, FIFO, OF_SESSIONS
+from rafthttp.features.cache.policies import (
+    AGE,
+    EVEN_SESSIONS,
+    FIFO,
+    OF_SESSIONS,
+    SESSIONS,
+    SIZE,
+    has_only_sessions,
+)
 from rafthttp.features.cache.records import (
     BY_AGE_SINCE,
     BY_SIZE_SINCE,
@@ -123,6 +131,16 @@ class Namespace:
         self.classes = {}
         self.oldest = {}
         discard(garbage)
+
+    def recognize_sessions(self, name: str) -> None:
+        """Go on with the rule of `FAIR_SESSIONS_SINCE`. This looks at no key, and removes none."""
+        if self.policy == SIZE and has_only_sessions(name):
+            self.policy = SESSIONS
+
+    def even_out_sessions(self) -> None:
+        """Go on with the rule of `EVEN_SESSIONS_SINCE`. This looks at no key, and removes none."""
+        if self.policy == SESSIONS:
+            self.policy = EVEN_SESSIONS
 
     def ask_for_limit(self, size_bytes_max: int, now_ns: int) -> None:
         """Take the limit that a write names, unless other writes still name a higher one."""

@@ -1,9 +1,8 @@
 """A *pool*: the namespaces that Django's back end makes for one kind of keys, one per `KEY_PREFIX`.
 
-A project may have another prefix in each release, so they share their limit. The name decides,
-because clients of earlier releases must be covered, too. A write never evicts the keys of a
-namespace with a higher limit, nor counts them.
-A namespace from before `BY_SIZE_SINCE` keeps a limit of its own, so that an upgrade evicts nothing.
+A project may have another prefix in each release, so they share their limit. The name of a
+namespace decides its pool. A write never evicts the keys of a namespace with a higher limit, nor
+counts them.
 """
 
 from __future__ import annotations

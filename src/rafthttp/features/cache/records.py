@@ -52,6 +52,8 @@ FAIR_SESSIONS_SINCE: Final = 15
 """From this version on, namespaces of sessions have the policy `SESSIONS`."""
 EVEN_SESSIONS_SINCE: Final = 17
 """From this version on, they have the policy `EVEN_SESSIONS`."""
+ALL_POOLED_SINCE: Final = 19
+"""From this version on, namespaces from before `BY_SIZE_SINCE` have size classes and pools, too."""
 LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
 CLOCKS_MIN: Final = 3

@@ -10,12 +10,9 @@ from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
 from rafthttp.features.cache.policies import (
     AGE,
-    EVEN_SESSIONS,
     FIFO,
     OF_SESSIONS,
-    SESSIONS,
     SIZE,
-    has_only_sessions,
     policy_of,
 )
 from rafthttp.features.cache.records import (
@@ -50,18 +47,6 @@ class Watcher(Protocol):
         """Handle the keys that a change has named, or a namespace that has just become shared."""
 
 
-def _recognize_sessions(name: str, space: Namespace) -> None:
-    """Go on with the rule of `FAIR_SESSIONS_SINCE`. This looks at no key, and removes none."""
-    if space.policy == SIZE and has_only_sessions(name):
-        space.policy = SESSIONS
-
-
-def _even_out_sessions(space: Namespace) -> None:
-    """Go on with the rule of `EVEN_SESSIONS_SINCE`. This looks at no key, and removes none."""
-    if space.policy == SESSIONS:
-        space.policy = EVEN_SESSIONS
-
-
 @since(
     CACHE_SINCE,
     pool_bytes=BY_SIZE_SINCE,
@@ -94,19 +79,6 @@ class CacheState(Expiring, FeatureState):
     pool_written_bytes: dict[str, int]
     """For each pool with keys, the `written_bytes` that its namespaces share under
     `BY_AGE_SINCE`."""
-
-    def upgrade(self, earlier_version: int) -> None:
-        """Give each namespace its policy (`FeatureState.upgrade`)."""
-        super().upgrade(earlier_version)
-        if earlier_version < BY_AGE_SINCE <= self._active_version:
-            for name, space in self.namespaces.items():
-                self._adopt_policy(name, space)
-        if earlier_version < FAIR_SESSIONS_SINCE <= self._active_version:
-            for name, space in self.namespaces.items():
-                _recognize_sessions(name, space)
-        if earlier_version < EVEN_SESSIONS_SINCE <= self._active_version:
-            for space in self.namespaces.values():
-                _even_out_sessions(space)
 
     def _adopt_policy(self, name: str, space: Namespace) -> None:
         space.adopt_policy(policy_of(name))
@@ -199,6 +171,7 @@ class CacheState(Expiring, FeatureState):
         is_by_size = entry.version >= BY_SIZE_SINCE
         if is_by_size and not space.is_by_size and space.policy != FIFO:
             space.sort_by_size()
+            # A known one is from before `BY_SIZE_SINCE`, and gets its pool at `ALL_POOLED_SINCE`.
             space.pool = "" if known else pools.pool_of(change.namespace)
         if entry.version >= BY_AGE_SINCE:
             self._prepare(space, change)
@@ -237,9 +210,9 @@ class CacheState(Expiring, FeatureState):
         if not space.policy:
             self._adopt_policy(change.namespace, space)
             if self.entry.version >= FAIR_SESSIONS_SINCE:
-                _recognize_sessions(change.namespace, space)
+                space.recognize_sessions(change.namespace)
             if self.entry.version >= EVEN_SESSIONS_SINCE:
-                _even_out_sessions(space)
+                space.even_out_sessions()
         is_hit = type(change) is operations.Hit
         if is_hit and space.policy in (AGE, *OF_SESSIONS) and not space.pool:
             space.policy = SIZE  # rate limits may have a namespace of any name

@@ -7,6 +7,7 @@ from typing import Final, Literal
 
 from rafthttp.features.locks.state import Locks
 from rafthttp.state.builtin.versions import FORMAT_1_SINCE
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.machine import command, query
 from rafthttp.state.since import since
 
@@ -22,6 +23,9 @@ ATTEMPTS_SINCE: Final = 3
 
 REQUESTS_SINCE: Final = 15
 """The version of `ClusterState` that has `Runs.request_run`."""
+
+ONCE_IN_PLANS_SINCE: Final = 19
+"""From this version on, `Plan.once` also has the runs of `once=True` that `Runs.begin` recorded."""
 
 _EARLIER_RUNS_MAX: Final = 16
 """Two runs for each of eight members, if no two of them agree on the date."""
@@ -348,15 +352,12 @@ class Runs(Locks):
         return run.due if last.changes == 0 and self.plans[job].schedule == schedule else None
 
     def _once(self, job: str) -> Literal["not begun", "begun", "done"]:
-        """Return `Plan.once`, also for a run that `begin` and `end` have recorded."""
+        """Return `Plan.once`. A run that is due at 0 is one that `begin` has recorded."""
         plan, run = self.plans.get(job), self.runs.get(job)
-        if run is not None and run.due == 0 and run.is_done:
-            return "done"
-        if plan is not None:
-            return plan.once
-        if run is not None and run.due == 0:
-            return "begun"
-        return "done" if run is not None and 0 in run.earlier else "not begun"
+        if run is not None and (run.due == 0 or (plan is None and 0 in run.earlier)):
+            once: Literal["not begun", "begun", "done"] = load_legacy("jobs").read_once(run, plan)
+            return once
+        return "not begun" if plan is None else plan.once
 
     def _follow(self, job: str, schedule: str, since: int) -> None:
         plan = self.plans.get(job)

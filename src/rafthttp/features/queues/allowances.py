@@ -184,11 +184,6 @@ class Allowances(Dispatcher):
             return self.explain_usage(name, is_delayed=is_delayed)
         return self.explain_usage(name, is_delayed=not is_delayed)
 
-    def _upgrade_allowances(self) -> None:
-        """Move the stored delayed messages to their own allowance."""
-        for queue in self.message_queues.values():
-            self._add_delayed_bytes(queue, sum(message.cost for message in queue.delayed.values()))
-
 
 def _choose_remedy(queue: Queue, *, is_delayed: bool) -> str:
     """Return what makes room in one allowance of a queue, apart from a higher limit."""

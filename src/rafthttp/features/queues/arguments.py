@@ -272,17 +272,17 @@ def build_command_put(
     priority: int,
     expires: Duration | None,
     *,
-    is_tolerant: bool = False,
+    writes_stand_ins: bool = False,
 ) -> Put:
     """Return the operation for `StateMachine.enqueue`, or raise `TypeError` for a bad argument.
 
-    `table` has the names under which the state machine stores classes. With `is_tolerant`, a value
-    is written as its `stand_in`, which a restored copy has in place of the value.
+    `table` has the names under which the state machine stores classes. With `writes_stand_ins`, a
+    value is written as its `stand_in`, which a restored copy has in place of the value.
     """
     if not isinstance(task, str):
         raise TypeError("self.enqueue takes the name of a task, which every release reads alike")
     try:
-        body = _encode_body(table, args, kwargs, _SOURCE_COMMAND, is_tolerant)
+        body = _encode_body(table, args, kwargs, _SOURCE_COMMAND, writes_stand_ins)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
     queue, _ = _resolve_task(task)
@@ -386,19 +386,19 @@ def _encode_body(
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     source: int,
-    is_tolerant: bool = False,
+    writes_stand_ins: bool = False,
 ) -> bytes:
     """Encode arguments as the body of a message, with the class names in `table`.
 
     The body also describes the parts of the classes in it, so that another release can detect that
     it would read different values.
 
-    `source` is the `_SOURCE_` constant for the kind of caller. With `is_tolerant`, a value is
+    `source` is the `_SOURCE_` constant for the kind of caller. With `writes_stand_ins`, a value is
     written as the stand-in that a restored copy has in its place.
     """
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
     writer.is_strict = True
-    writer.is_tolerant = is_tolerant
+    writer.writes_stand_ins = writes_stand_ins
     arg_trees = [writer.tree(value) for value in args]
     kwarg_trees = {name: writer.tree(value) for name, value in kwargs.items()}
     if (

@@ -88,8 +88,10 @@ class CommandTasks:
             )
         class_table = self._table()
         is_checked = queues._active_version >= CHECKED_TASKS_SINCE
-        is_tolerant = is_checked and class_table.is_tolerant
-        put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        writes_stand_ins = is_checked and class_table.writes_stand_ins
+        put = build_command_put(
+            class_table, task, args, kwargs, *options, writes_stand_ins=writes_stand_ins
+        )
         if queues._active_version >= TASK_VERSIONS_SINCE:
             put.body = add_version(put.body, self._application._active_version)
         measure = None

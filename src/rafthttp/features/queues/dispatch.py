@@ -41,6 +41,7 @@ from rafthttp.features.queues.records import (
     number_in,
 )
 from rafthttp.state.expiring import REMOVALS_MAX
+from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.since import since
 
 _DELIVERY_BITS: Final = 10
@@ -387,7 +388,8 @@ class Dispatcher(Locks, CacheState):
         consumer = self.consumers[owner]
         if self._has_side_lanes:
             return lanes.choose(queue, owner, consumer, self.clock_ns, is_fetch=is_fetch)
-        return lanes.choose_by_earlier_rules(queue, consumer, self.clock_ns)
+        choice: Choice | None = load_legacy("queues").choose(queue, consumer, self.clock_ns)
+        return choice
 
     def _deliver_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
         """Give a consumer the most urgent message that it may have. Return whether it got one.
@@ -471,19 +473,3 @@ class Dispatcher(Locks, CacheState):
             for owner in list(idle):
                 if self.consumers[owner].renewed_ns < cutoff_ns:
                     del idle[owner]
-
-    def _upgrade_lanes(self) -> None:
-        """Sort the messages that wait or are held by the rules of version `ENDINGS_SINCE`.
-
-        From that version on, waiting messages have a heap (lane) for each count of consumers that
-        died with them, and a consumer records which held messages are suspected of causing crashes.
-        """
-        for queue in self.message_queues.values():
-            queue.lanes = Queue().lanes
-            for message in queue.waiting.values():
-                lanes.add_to_lane(queue, message)
-        for consumer in self.consumers.values():
-            consumer.lane = USUAL
-            for delivery, message in consumer.held.items():
-                queue = self.message_queues[message.queue]
-                suspects.note_delivery(queue, consumer, delivery, self.clock_ns)

@@ -97,20 +97,6 @@ def choose(
     return None
 
 
-def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Choice | None:
-    """Return the most urgent message in a consumer's open lanes, before version `ENDINGS_SINCE`.
-
-    A lane is a heap of waiting messages. What the consumer holds decides which are open to it, so
-    that messages suspected of crashes run apart. None means that it may have no message.
-    """
-    choices = []
-    for position in consumer.open_lanes:
-        rank = first_rank(queue, queue.lanes[position], now_ns)
-        if rank is not None:
-            choices.append(Choice(rank, queue.lanes[position]))
-    return min(choices, default=None)
-
-
 def is_all_refused(queue: Queue) -> bool:
     """Return whether every consumer has refused all that waits. Each tries again when it writes."""
     return not queue.lanes[USUAL] and all(

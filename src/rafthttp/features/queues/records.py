@@ -327,21 +327,6 @@ class Consumer:
         """Whether the consumer may get another message."""
         return self.held_live < self.limit and self.lane != ALONE
 
-    @property
-    def open_lanes(self) -> range:
-        """The lanes from which it may get its next message, before version `ENDINGS_SINCE`.
-
-        A lane is a heap of waiting messages. A consumer may hold one `SUSPECT` message, which may
-        have caused crashes, and nothing beside one that must be `ALONE`.
-        """
-        if not self.held:
-            return LANES
-        if self.lane == USUAL:
-            return range(USUAL, SUSPECT + 1)
-        if self.lane == SUSPECT:
-            return range(USUAL, USUAL + 1)
-        return range(0)
-
 
 class Figures(Struct, frozen=True):
     """One queue, for operators.

@@ -13,7 +13,6 @@ These rules are part of the stored format, from version `records.FULL_QUEUES_SIN
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
 from heapq import heappop, heappush
 from itertools import chain
 from typing import Final
@@ -140,15 +139,6 @@ class Replies(Dispatcher):
         self._compact_lanes(queue)
         self._delete_queue_if_unused(name)
         return True
-
-    def _upgrade_replies(self, messages: Iterable[Message]) -> None:
-        """Move the replies among all stored messages to their own room. None is dropped."""
-        for message in messages:
-            if message.is_reply:
-                queue = self.message_queues[message.queue]
-                self._count_reply(queue, message, 1)
-                if message.number in queue.delayed:
-                    self._add_delayed_bytes(queue, -message.cost)
 
     def _note_use(self, name: str) -> None:
         """Let the time for which a queue is unused begin again."""

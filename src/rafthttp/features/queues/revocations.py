@@ -154,13 +154,6 @@ class Revocations(Replies):
         consumer.revoked.append(consumer.last)
         queue.held_revoked += 1
 
-    def _upgrade_revoked(self) -> None:
-        """Set aside the revoked messages that wait among live ones."""
-        for queue in self.message_queues.values():
-            for message in list(filter(self._waits_apart, queue.waiting.values())):
-                self._set_aside(queue, self._take_message(queue, message.number))
-            self._compact_lanes(queue)
-
     def _remember_revocation(self, revocation_id: bytes) -> None:
         """Add an id to the recent ones, and forget those that are too old or too many."""
         recent = self.recent_revocations_ns

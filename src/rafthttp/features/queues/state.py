@@ -17,7 +17,6 @@ from rafthttp.features.queues.allowances import SEQUEL_LIMIT_FACTOR, Allowances
 from rafthttp.features.queues.arguments import (
     QUEUE_PREFIX,
     TaskSignature,
-    is_written_by_command,
 )
 from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.command_tasks import CommandTasks
@@ -169,45 +168,6 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         for queue in self.message_queues.values():
             message_maps += (queue.waiting, queue.delayed, queue.revoked)
         return message_maps
-
-    def upgrade(self, earlier_version: int) -> None:
-        """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""
-        super().upgrade(earlier_version)
-        if earlier_version < CHECKED_TASKS_SINCE <= self._active_version:
-            self._upgrade_measures()
-        if earlier_version < records.ENDINGS_SINCE <= self._active_version:
-            self._upgrade_lanes()
-        if earlier_version < records.FULL_QUEUES_SINCE <= self._active_version:
-            self._upgrade_allowances()
-        if earlier_version < records.BUSY_QUEUES_SINCE <= self._active_version:
-            self._upgrade_revoked()
-            for messages in self._list_message_maps():
-                self._upgrade_replies(messages.values())
-
-    def _upgrade_measures(self) -> None:
-        """Stop counting the bodies that commands wrote, whose bytes may differ between copies."""
-        message_maps = self._list_message_maps()
-        for queue in self.message_queues.values():
-            self._upgrade_keys(queue)
-        for messages in message_maps:
-            for message in messages.values():
-                self._add_queued_bytes(self.message_queues[message.queue], _add_measure(message))
-        for message in self.dead_letters.values():
-            growth = _add_measure(message)
-            self.message_queues[message.queue].dead_bytes += growth
-            self.dead_bytes += growth
-        # The earlier sizes have decided when a copy dropped the timers that no longer count.
-        self.timers = sorted(set(filter(self._find_timer_message, self.timers)))
-
-    def _upgrade_keys(self, queue: Queue) -> None:
-        """Convert a queue's deduplication keys. If two become equal, the first message keeps it."""
-        earlier_keys = queue.keys
-        queue.keys = {}
-        for earlier_key, number in earlier_keys.items():
-            message = queue.waiting.get(number) or queue.delayed[number]
-            key = stored_key(earlier_key)
-            message.key = key if queue.keys.setdefault(key, number) == number else ""
-            self._add_queued_bytes(queue, len(message.key) - len(earlier_key))
 
     def uncompared_fields(self) -> frozenset[str]:
         """Name what depends on bodies, until `CHECKED_TASKS_SINCE` (see `FeatureState`)."""
@@ -569,17 +529,3 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             del self.consumers[owner]
             self._dispatch_queues(dict.fromkeys(names) | recovered_queues)
             self.turns.hand_over(owner)
-
-
-def _add_measure(message: Message) -> int:
-    """Give an earlier message of a command an empty measure, and return the growth of its cost.
-
-    To read the bodies of a full queue would block every member for longer than its watchdog allows.
-
-    The measure is the checksum and size that count in place of the body. So the growth is negative,
-    or 0 if no command wrote the message.
-    """
-    earlier_cost = message.cost
-    if is_written_by_command(message.queue, message.body):
-        message.set_measure(Measure(0, 0))
-    return message.cost - earlier_cost

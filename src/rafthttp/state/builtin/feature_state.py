@@ -42,7 +42,7 @@ class FeatureState(StateMachine):
         """
 
     def upgrade(self, earlier_version: int) -> None:
-        """Convert the fields when a later version has become active. An override calls `super()`.
+        """Convert the fields when a later version has become active (`rafthttp.legacy`).
 
         Args:
             earlier_version: of `ClusterState`, which was active until this entry.

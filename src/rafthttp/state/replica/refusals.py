@@ -16,6 +16,11 @@ from rafthttp.support.new_beginning import describe_new_beginning
 
 CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
+NOT_UPGRADED: Final = (
+    "the data of an earlier raft-http are not upgraded yet. Start a majority of the members with"
+    " this raft-http, and read the leader's log"
+)
+
 KEEP_COMMAND: Final = "keep a command for one release, with @command(removed=True)"
 
 

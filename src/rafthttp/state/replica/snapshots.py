@@ -18,7 +18,7 @@ from __future__ import annotations
 import copy
 import itertools
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import itemgetter
@@ -85,7 +85,8 @@ class Snapshot:
         if held_program is not None and rules.is_checked:
             number, application = numbered[0]
             if _has_new_parts(application):
-                whole = (number, _prefix_of(held_program), _capture_whole(application))
+                captured = capture_whole(application, application.machine._definition.fields)
+                whole = (number, _prefix_of(held_program), captured)
                 self._captured.insert(-1, whole)  # before its active fields, which are the last
 
     def persist(self, sink: BinaryIO) -> None:
@@ -124,11 +125,10 @@ def _has_new_parts(rules: Rules) -> bool:
     return bool(new_fields) or rules.table.new_parts != rules.table.removed_parts
 
 
-def _capture_whole(rules: Rules) -> Captured:
-    """Capture all fields and attributes, as after the activation of this program."""
+def capture_whole(rules: Rules, names: Collection[str]) -> Captured:
+    """Capture fields with all their attributes, as after the activation of this program."""
     table = _without_new_parts(rules.compared)
     table.is_checked = True
-    names = rules.machine._definition.fields
     reading = _without_new_parts(rules.table)
     return capture(rules.machine, reading, names, FieldWriter(table), rules.stored_fields)
 
@@ -146,7 +146,7 @@ class TrialSnapshot:
     """
 
     def __init__(self, rules: Rules) -> None:
-        self._captured = _capture_whole(rules)
+        self._captured = capture_whole(rules, rules.machine._definition.fields)
 
     def persist(self, sink: BinaryIO | None = None) -> None:
         """Encode each piece, and read it back (`FSMSnapshot`)."""
@@ -201,7 +201,7 @@ def read_snapshot(
         try:
             if magic != _OLD_MAGIC:
                 rules, own_pieces = _for_program(program, known[number], pieces)
-                _read_fields(rules, own_pieces, values[number], magic == _CHECKED_MAGIC)
+                read_fields(rules, own_pieces, values[number], magic == _CHECKED_MAGIC)
             else:
                 old_fields = load_legacy("format1.fields").old_fields
                 old_fields(machines[number]._definition).decode(pieces, values[number])
@@ -210,7 +210,7 @@ def read_snapshot(
                 # A later release may have changed that field, which its schemas then show.
                 schemas = (piece for piece in pieces if piece[0] == "schemas")
                 with suppress(TypeError):
-                    _read_fields(known[number], schemas, values[number], is_checked=True)
+                    read_fields(known[number], schemas, values[number], is_checked=True)
                 _fitting_rules(machines, values[number]["schemas"])
             raise ValueError(f"the snapshot cannot be read: {error}") from error
         if is_library:
@@ -229,10 +229,16 @@ def _for_program(
     pieces = itertools.chain([first], pieces)
     if not first[0].startswith(prefix):
         return rules, pieces
+    own_pieces = ((name[len(prefix) :], data) for name, data in pieces if name.startswith(prefix))
+    return for_whole(rules), own_pieces
+
+
+def for_whole(rules: Rules) -> Rules:
+    """Return the rules by which `read_fields` reads the pieces of `capture_whole`."""
     whole = Rules(rules.machine)
     whole.table = _without_new_parts(rules.table)
     whole.stored_fields = rules.stored_fields
-    return whole, ((name[len(prefix) :], data) for name, data in pieces if name.startswith(prefix))
+    return whole
 
 
 def _fitting_rules(machines: Sequence[StateMachine], schemas: Schemas) -> list[Rules]:
@@ -246,7 +252,7 @@ def _fitting_rules(machines: Sequence[StateMachine], schemas: Schemas) -> list[R
     return list(rules.of.values())
 
 
-def _read_fields(
+def read_fields(
     rules: Rules, pieces: Iterator[tuple[str, Data]], values: dict[str, Any], is_checked: bool
 ) -> None:
     """Replace initial values by those in a snapshot, which may have fewer or more fields.

@@ -111,7 +111,7 @@ class _Measurer(Checksums):
     def _as_written(self, model: type, name: str, value: Any) -> Any:
         """Return the value of a model's field, or its JSON if only pydantic can write it."""
         writer = Writer(self._table)
-        writer.is_tolerant = False
+        writer.writes_stand_ins = False
         try:
             writer.tree(value)
         except RefusedError:

@@ -66,7 +66,7 @@ class Writer:
         self.table = table
         self.depth_max = depth_max
         self.is_strict = False
-        self.is_tolerant = table.is_tolerant
+        self.writes_stand_ins = table.writes_stand_ins
         self.takes_exceptions = False
         self.ignores_parameters = table.is_checked or not table.compares_copies
         self.stored_keys: dict[int, Mapping[str, str]] = {}
@@ -186,8 +186,9 @@ class Writer:
 
     def _custom(self, model: type, name: str, value: Any, left: int) -> Any:
         """Return the tree of a field whose type only pydantic knows."""
-        count, size, is_tolerant = self.count, len(self.numbers), self.is_tolerant
-        self.is_tolerant = False
+        count, size = self.count, len(self.numbers)
+        writes_stand_ins = self.writes_stand_ins
+        self.writes_stand_ins = False
         try:
             return self.take(value, left)
         except (NotActiveError, TooDeepError):
@@ -197,10 +198,10 @@ class Writer:
             while len(self.numbers) > size:
                 self.numbers.popitem()
             data = dump_field(model, name, value, self.table.earlier_types.get((model, name)))
-            if data is None and not is_tolerant:
+            if data is None and not writes_stand_ins:
                 raise
         finally:
-            self.is_tolerant = is_tolerant
+            self.writes_stand_ins = writes_stand_ins
         if data is None:
             return self.take(value, left)
         stored_name = self.table.stored_names.get(model, {}).get(name, name)
@@ -221,7 +222,7 @@ class Writer:
         except NotActiveError:
             raise
         except RefusedError:
-            equal = stand_in(value) if self.is_tolerant else None
+            equal = stand_in(value) if self.writes_stand_ins else None
             if equal is None:
                 raise
             _report(kind.__qualname__, type(equal).__name__)
@@ -287,9 +288,10 @@ def _add_place(error: RefusedError, place: str) -> None:
 @cache
 def _report(kind: str, instead: str) -> None:
     _log.warning(
-        "A snapshot cannot keep a %s of the state exactly. As in format 1, a restored copy has an"
-        " equal %s in its place. Name the class in the field's annotation, or let the command store"
-        " a value that docs/reference/values.md lists",
+        "A snapshot cannot keep a %s of the state exactly, so an equal %s takes its place, as in"
+        " raft-http 0.2. After the upgrade, no snapshot can be taken while the state has a new one."
+        " Name the class in the field's annotation, or let the command store a value that"
+        " docs/reference/values.md lists",
         kind,
         instead,
     )

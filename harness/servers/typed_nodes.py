@@ -82,8 +82,8 @@ class TypedNodes(Generic[_S]):
         for listener in self._listeners:
             listener.close()
 
-    async def start(self, number: int, machine: type[Any] | None = None) -> Node[_S]:
-        """Start a node, perhaps with another state machine than before."""
+    def create(self, number: int, machine: type[Any] | None = None) -> Node[_S]:
+        """Return a node that has not started, perhaps with another state machine than before."""
         settings = self._settings[number]
         node: Node[_S] = Node(
             machine or self._machine,
@@ -95,6 +95,11 @@ class TypedNodes(Generic[_S]):
             config=Config(heartbeat_timeout=0.3, election_timeout=0.3, leader_lease_timeout=0.2),
         )
         self._declare(number, node)
+        return node
+
+    async def start(self, number: int, machine: type[Any] | None = None) -> Node[_S]:
+        """Create a node, and serve it."""
+        node = self.create(number, machine)
         self.apps[number] = app = node.mount(FastAPI())
         serving = self._serving[number] = AsyncExitStack()
         await serving.enter_async_context(served(app, self._listeners[number].dup()))

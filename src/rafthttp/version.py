@@ -6,3 +6,6 @@ Unlike the package's metadata, it names the code that runs, also after an upgrad
 from typing import Final
 
 VERSION: Final = "0.13.0"
+
+PREVIOUS_RELEASE: Final = (0, 12)
+"""Only this release may share a cluster with this one. Its `ClusterState` is `OLDEST_SERVED`."""

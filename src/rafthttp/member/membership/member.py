@@ -11,9 +11,9 @@ import logging
 import time
 import uuid
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.layer import Layer
@@ -66,6 +66,8 @@ _log = logging.getLogger("rafthttp.node")
 
 _JOIN_TASK: Final = "forms or joins the cluster"
 
+_WhyNotJoin: TypeAlias = Callable[[ServerAddress, Introduction], Awaitable[str | None]]
+
 
 class Membership:
     """The membership of one node: how it becomes a member, moves and leaves.
@@ -88,6 +90,7 @@ class Membership:
         is_joining: Whether this node is looking for its cluster, or is asking to be added or moved.
         error: Why that has not succeeded yet, or None.
         check_server: If it is set, this node forms or joins no cluster with a server that fails it.
+        why_not_join: If it is set, it may return a reason to wait, instead of joining a server.
         cluster_refusal: The error of that check, after which the node's process must end.
     """
 
@@ -118,6 +121,7 @@ class Membership:
         self.is_joining = False
         self.error: str | None = None
         self.check_server: ServerCheck | None = None
+        self.why_not_join: _WhyNotJoin | None = None
         self.cluster_refusal: str | None = None
         self._asked_members: Sequence[ServerAddress] = ()
         """The members that were asked last to add this node."""
@@ -483,9 +487,13 @@ class Membership:
     async def _ask_server(self, address: ServerAddress) -> Introduction | str:
         """Return what a possible member says of itself, or in words why it says nothing."""
         answer = await ask(self._layer, address)
-        if isinstance(answer, str) or self.check_server is None:
+        if isinstance(answer, str):
             return answer
-        return self.check_server(address, answer) or answer
+        if self.check_server is not None and (reason := self.check_server(address, answer)):
+            return reason
+        if self.why_not_join is not None and (reason := await self.why_not_join(address, answer)):
+            return reason
+        return answer
 
     async def _begin_restored_cluster(self, raft: Raft) -> None:
         """Lead once no listed server can belong to another cluster; the others then join."""

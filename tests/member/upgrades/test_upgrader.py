@@ -1,0 +1,182 @@
+"""Outdated data are upgraded before they are served, and never beside a member that is too old.
+
+The earlier members are today's code with a lower version. `tests/archives` has real earlier data.
+"""
+
+import asyncio
+from contextlib import asynccontextmanager, closing, contextmanager
+
+import pytest
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.state.typed_members import Members
+from harness.waiting import until
+from rafthttp import ReplicaFailedError, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.member.monitoring import own_report
+from rafthttp.member.releases.hold_file import store_hold
+from rafthttp.member.upgrades.peers import Peer, _Release
+from rafthttp.raft.runtime.log.stored_state import HARD_STATE
+from rafthttp.raft.storage.sqlite import SqliteStore
+from rafthttp.state.builtin.versions import OLDEST_SERVED
+from rafthttp.state.replica import active_rules
+
+STEPS = "take a backup, stop all members, upgrade the members and clients, and start them"
+
+
+class Shop(StateMachine):
+    orders: list[str]
+
+    @command
+    def order(self, item: str) -> int:
+        self.orders.append(item)
+        return len(self.orders)
+
+
+class NextShop(Shop):
+    notes: list[str]
+
+    @command
+    def order(self, item: str) -> int:
+        self.notes.append(item)
+        return super().order(item)
+
+
+@contextmanager
+def earlier_release():
+    """Let the members that start in the block have version 17, and call themselves 0.11."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ClusterState, "version", OLDEST_SERVED - 1)
+        patch.setattr(active_rules, "OLDEST_SERVED", 0)
+        patch.setattr(own_report, "VERSION", "0.11.0")
+        yield
+
+
+def active_version(node):
+    return node.process.typed.fsm.cluster._active_version
+
+
+@asynccontextmanager
+async def stopped_members(tmp_path):
+    """Three members of the earlier release have taken an order, and have stopped."""
+    nodes = TypedNodes(tmp_path, Shop)
+    try:
+        with earlier_release():
+            await nodes.__aenter__()
+            await nodes.running[0].call(Shop.order, "tea")
+            for node in nodes.running.values():
+                await until(lambda node=node: node.state.orders, "it has the order")
+            for number in range(3):
+                await nodes.stop(number)
+        yield nodes
+    finally:
+        await nodes.close()
+
+
+def read_data(directory):
+    """Return the log, the term with its vote, and the snapshots of a stopped member."""
+    with closing(SqliteStore.open(directory, None)) as store:
+        records = store.get_records(store.first_index(), store.last_index(), 1 << 20)
+        vote = store.get(HARD_STATE)
+    snapshots = {path: path.read_bytes() for path in directory.glob("snapshots/*/*")}
+    assert all((records, vote, snapshots))
+    return records, vote, snapshots
+
+
+def data_dirs(tmp_path):
+    return sorted(path.parent for path in tmp_path.glob("*/raft.db"))
+
+
+@pytest.mark.slow
+async def test_a_majority_upgrades_despite_a_hold_and_a_dead_member(tmp_path):
+    async with stopped_members(tmp_path) as nodes:
+        assert len(data_dirs(tmp_path)) == 3
+        for directory in data_dirs(tmp_path):
+            store_hold(directory, is_held=True)
+        first, _ = await asyncio.gather(nodes.start(0, NextShop), nodes.start(1, NextShop))
+        assert await first.call(Shop.order, "milk") == 2
+        assert active_version(first) == ClusterState.version
+        assert first.process.typed.fsm.rules.differ, "the application's release is still held"
+
+        late = await nodes.start(2, NextShop)
+        assert (await late.read()).orders == ["tea", "milk"]
+        assert active_version(late) == ClusterState.version
+
+
+@pytest.mark.slow
+async def test_a_member_refuses_to_start_beside_an_earlier_one_and_can_go_back(tmp_path):
+    async with stopped_members(tmp_path) as nodes:
+        with earlier_release():
+            await asyncio.gather(nodes.start(0), nodes.start(1))
+            assert await nodes.running[0].call(Shop.order, "milk") == 2
+        before = read_data(data_dirs(tmp_path)[2])
+        node = nodes.create(2)
+        with pytest.raises(ReplicaFailedError, match=rf"which runs raft-http 0\.11\.0.*{STEPS}"):
+            await node.start()
+        assert read_data(data_dirs(tmp_path)[2]) == before
+
+        with earlier_release():
+            assert await (await nodes.start(2)).call(Shop.order, "jam") == 3
+
+
+@pytest.mark.slow
+async def test_a_member_stops_if_earlier_ones_start_after_it(tmp_path, caplog):
+    async with stopped_members(tmp_path) as nodes:
+        upgraded = await nodes.start(2)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(own_report, "VERSION", "0.11.0")
+            patch.setattr("rafthttp.member.assembly.refuse_at_start", lambda *_: asyncio.sleep(0))
+            patch.setattr("rafthttp.member.agreement.Upgrader", IdleUpgrader)
+            await asyncio.gather(nodes.start(0), nodes.start(1))
+        await until(lambda: upgraded.raft.failure, "the upgraded member stops")
+        assert STEPS in caplog.text
+        assert active_version(nodes.running[0]) == OLDEST_SERVED - 1
+
+
+class IdleUpgrader:
+    def __init__(self, *_):
+        self.run = asyncio.Event().wait
+
+
+@pytest.mark.slow
+async def test_a_server_without_data_waits_instead_of_joining_earlier_members(tmp_path):
+    async with stopped_members(tmp_path) as nodes:
+        data_dirs(tmp_path)[2].rename(tmp_path / "lost")
+        with earlier_release():
+            await asyncio.gather(nodes.start(0), nodes.start(1))
+        empty = await nodes.start(2)
+        await until(lambda: STEPS in (empty.join_error or ""), "it says why it waits")
+        assert empty.raft.last_index == 0
+
+
+@pytest.mark.parametrize(
+    ("peer", "release"),
+    [
+        (Peer("0.1.0"), "raft-http 0.3 or earlier"),
+        (Peer("0.9.0", _Release()), "raft-http 0.9.0"),  # as text, it would sort behind 0.12
+        (Peer("0.12.0", _Release()), None),
+        (
+            Peer("0.12.1", _Release(is_waiting=True)),
+            "raft-http 0.12.1 with an upgrade that is not active",
+        ),
+        (Peer("0.13.0", _Release(is_waiting=True)), None),
+        (Peer("1.0.0rc1"), None),
+        (Peer(), None),  # a member in Go
+    ],
+)
+def test_only_the_previous_release_with_its_own_version_active_may_be_a_peer(peer, release):
+    assert peer.why_too_old() == release
+
+
+def test_the_upgrade_leaves_a_pending_release_and_its_values_as_they_are():
+    with earlier_release():
+        members = Members(Shop)
+        members.deploy(NextShop)
+        members.call(Shop.order, "tea")
+    members.members = [members.replayed(NextShop)]
+    fsm = members.first.fsm
+    assert fsm.rules.is_outdated
+    members.apply(fsm.rules.upgrade())
+    assert fsm.rules.serves
+    assert "notes" not in fsm.rules.of[""].fields
+    assert members.first.state.notes == ["tea"]  # only `release activate --force` discards it

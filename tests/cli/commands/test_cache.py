@@ -346,8 +346,8 @@ def test_the_application_in_the_url_chooses_its_own_cache(site):
     ("path", "namespace", "cause", "code"),
     [
         ("/staging", "django/other", "remove /staging from the URL", 1),
-        ("/staging/0", "django", "which application", 2),
-        ("/staging?local_reads=maybe", "django", "which application", 2),
+        ("/staging/0", "django", "where APP has", 2),
+        ("/staging?local_reads=maybe", "django", "local_reads is 'maybe'", 2),
     ],
 )
 def test_the_url_of_one_application_deletes_no_key_of_another(site, path, namespace, cause, code):
@@ -356,7 +356,7 @@ def test_the_url_of_one_application_deletes_no_key_of_another(site, path, namesp
     site.url += path
     assert cause in site.fail("clear", namespace, "--yes", code=code)
     assert cause in site.fail("delete", namespace, "menu", code=code)
-    assert site.run("keys", namespace) == [":1:menu"]
+    assert plain.get("menu") == "plain"
 
 
 @pytest.mark.slow

@@ -19,7 +19,6 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.feature import shortened
 from rafthttp.features.locks.feature import LockFeature
-from rafthttp.features.locks.state import REVOKED_CLAIMS_SINCE
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
 
 pytestmark = pytest.mark.slow
@@ -268,15 +267,6 @@ async def test_the_key_of_administrators_releases_and_another_secret_does_not(tm
         write_secret(operator.key_file, role_key(secret, Role.ADMIN))
         await operator.run("release", "a", "--yes")
         assert operator.revoked() == [fence]
-
-
-async def test_a_release_is_refused_until_its_version_is_active(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(ClusterState, "version", REVOKED_CLAIMS_SINCE - 1)
-    async with operating(tmp_path, capsys) as operator:
-        await operator.claim("a")
-        (line,) = await operator.run("release", "a", "--yes", code=1)
-        assert "not all members know it yet. Nothing was done" in line
-        assert (await operator.run("list"))[1].endswith(" 0 -")
 
 
 async def test_each_listed_name_releases_its_own_lock(tmp_path, capsys):

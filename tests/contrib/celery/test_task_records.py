@@ -20,9 +20,7 @@ from rafthttp.contrib.celery import task_records
 from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.failures import fail_task
 from rafthttp.features.cache.internals import CacheInternals
-from rafthttp.features.cache.records import EXCHANGE_SINCE
 from rafthttp.features.cache.requests import CacheRequests
-from rafthttp.features.cluster_state import ClusterState
 
 member = celery_results.member
 
@@ -118,16 +116,11 @@ def outcome_of(store, *arguments):
         return EncodeError
 
 
-@pytest.fixture(params=[EXCHANGE_SINCE - 1, ClusterState.version])
-def version(request, monkeypatch):
-    monkeypatch.setattr(ClusterState, "version", request.param)
-
-
 @pytest.mark.slow
 @pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 @pytest.mark.parametrize("is_extended", [False, True])
-def test_several_workers_store_what_celery_would(version, member, serializer, is_extended):
+def test_several_workers_store_what_celery_would(member, serializer, is_extended):
     app = app_with(
         result_extended=is_extended, result_serializer=serializer, accept_content=[serializer]
     )

@@ -153,6 +153,7 @@ async def test_a_server_without_data_waits_instead_of_joining_earlier_members(tm
     ("peer", "release"),
     [
         (Peer("0.1.0"), "raft-http 0.3 or earlier"),
+        (Peer("unknown"), "raft-http 0.3 or earlier"),
         (Peer("0.9.0", _Release()), "raft-http 0.9.0"),  # as text, it would sort behind 0.12
         (Peer("0.12.0", _Release()), None),
         (

@@ -48,14 +48,14 @@ class Peer(msgspec.Struct):
     @property
     def is_earlier(self) -> bool:
         """Whether the member runs the previous raft-http, or one before it."""
-        return () < self.number <= PREVIOUS_RELEASE
+        return bool(self.version) and self.number <= PREVIOUS_RELEASE
 
     def why_too_old(self) -> str | None:
         """Describe the member's raft-http, unless the member may share a cluster with this one."""
         if not self.is_earlier:
             return None
         if self.number < PREVIOUS_RELEASE:
-            # Up to 0.3, all releases call themselves 0.1.0.
+            # Up to 0.3, all releases call themselves 0.1.0, or have no number without metadata.
             return f"raft-http {self.version if self.number > (0, 1) else '0.3 or earlier'}"
         if self.release is not None and self.release.is_waiting:
             return f"raft-http {self.version} with an upgrade that is not active"

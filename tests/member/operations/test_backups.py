@@ -10,6 +10,10 @@ import pytest
 
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS
+from rafthttp.http.administrator import SlowRequest
+from rafthttp.http.headers import Headers
+from rafthttp.http.messages import ForwardRequest
+from rafthttp.http.security.access import Principal
 from rafthttp.member.operations.backups import _OPEN_MAX, Backups
 from rafthttp.raft.errors import NothingNewToSnapshotError, UnknownLeaderError
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -107,7 +111,8 @@ async def test_a_web_server_that_stops_need_not_wait_for_a_snapshot(tmp_path, mo
     async with TypedNodes(tmp_path, Empty, 1) as nodes, asyncio.timeout(TIMEOUT_SECONDS):
         node = nodes.running[0]
         monkeypatch.setattr(node.raft, "snapshot", never_complete)
-        request = SimpleNamespace(op=op, body=b"", sender="administrator")
+        body = msgspec.json.encode(SlowRequest("key", op, ""))
+        request = ForwardRequest("snapshot.wait", Headers(()), body, Principal("administrator"))
         asking = asyncio.ensure_future(node.handler.forward(request))
         await begun.wait()
         node._runner.parts()._end_open_responses()

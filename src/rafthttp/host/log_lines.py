@@ -42,12 +42,12 @@ class Levels(msgspec.Struct, frozen=True):
     Attributes:
         loggers: the name and the level of each logger that has one; the root has no name.
         disabled: the level of `logging.disable`.
-        handlers: see `handlers_now`.
+        handlers: see `handlers_now`. A supervisor sends None.
     """
 
     loggers: tuple[tuple[str, int], ...] = ()
     disabled: int = logging.NOTSET
-    handlers: tuple[str, ...] = ()
+    handlers: tuple[str, ...] | None = None
 
 
 def levels_now() -> Levels:

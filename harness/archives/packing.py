@@ -33,6 +33,19 @@ class Recording:
     answers: Any
 
 
+def find_archives(*patterns: str) -> list[str]:
+    """Return `RELEASE/SCENE` for the archives that match. Each pattern must find one.
+
+    Those of 0.1 are left out: they have programs of their own, in `tests/legacy`.
+    """
+    found = []
+    for pattern in patterns:
+        paths = [path for path in DATA.glob(pattern + _SUFFIX) if path.parent.name != "0.1"]
+        assert paths, f"no archive matches {pattern}"
+        found += sorted(f"{path.parent.name}/{path.name.removesuffix(_SUFFIX)}" for path in paths)
+    return found
+
+
 def releases_with(scene: str) -> list[str]:
     """Return the numbers of the releases that have an archive of a scene, oldest first."""
     numbers = [path.parent.name for path in DATA.glob(f"*/{scene}{_SUFFIX}")]
@@ -40,9 +53,20 @@ def releases_with(scene: str) -> list[str]:
     return sorted(numbers, key=lambda number: [int(part) for part in number.split(".")])
 
 
-def pack(release: str, scene: str, directory: Path, names: Iterable[str], answers: Any) -> Path:
-    """Write the archive of a scene with some files and folders of a directory. Return its path."""
-    expected = {"time_ns": time.time_ns(), "answers": answers}
+def pack(
+    release: str,
+    scene: str,
+    directory: Path,
+    names: Iterable[str],
+    answers: Any,
+    *,
+    shift_ns: int = 0,
+) -> Path:
+    """Write the archive of a scene with some files and folders of a directory. Return its path.
+
+    `shift_ns` is how far the clock of the release was ahead of the system's.
+    """
+    expected = {"time_ns": time.time_ns() + shift_ns, "answers": answers}
     (directory / _EXPECTED).write_text(json.dumps(expected, indent=1), "utf-8")
     path = DATA / release / f"{scene}{_SUFFIX}"
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -1,0 +1,44 @@
+"""A cluster that the previous release holds below its own version needs a stop of all members."""
+
+import pytest
+
+from harness.releases.clusters import TypedCluster
+from rafthttp.state.builtin.versions import OLDEST_SERVED
+
+pytestmark = [pytest.mark.wide, pytest.mark.process]
+
+STEPS = "take a backup, stop all members, upgrade the members and clients, and start them"
+
+WITH_EARLIER_RULES = f"""
+from rafthttp.features.cluster_state import ClusterState
+
+ClusterState.version = {OLDEST_SERVED - 1}
+node = Node(Shop,"""
+
+
+def test_one_member_is_refused_and_a_majority_upgrades_after_a_stop(release, today, tmp_path):
+    with TypedCluster(tmp_path) as cluster:
+        first, second, third = cluster.members
+        cluster.edit({"node = Node(Shop,": WITH_EARLIER_RULES})
+        cluster.start(release)
+        cluster.write(3)
+        cluster.command_line(release, first, "release", "hold")
+        cluster.edit({})
+        for member in cluster.members:
+            cluster.start(release, member)
+
+        with cluster.writing() as more_writes:
+            cluster.check_refusal(today, third, STEPS)
+            more_writes()
+            cluster.start(release, third)
+            more_writes()
+        assert not cluster.is_upgraded()
+
+        for member in cluster.members:
+            cluster.kill(member)
+        cluster.start(today, first, second)  # the hold is still there, and the third is dead
+        cluster.wait_for_upgrade()
+        cluster.write(3)
+        cluster.start(today, third)
+        cluster.check_none_is_reported()
+        cluster.check_copies()

@@ -153,7 +153,6 @@ nav:
           - reference/traces.md
           - reference/repairs.md
           - reference/formats.md
-          - how-to/operating/upgrade-early-releases.md
       - Explanations:
           - explanation/raft.md
           - explanation/reads.md

@@ -48,8 +48,8 @@ def test_the_page_names_each_change(changes):
     assert set().union(*changes.values()) - names_in(PAGE) == set()
 
 
-def test_the_import_only_adds_a_finder(changes):
-    assert changes["import"] == {"sys.meta_path"}
+def test_the_import_changes_nothing(changes):
+    assert changes["import"] == set()
 
 
 def test_pydantic_is_patched_only_while_a_mark_is_pending(changes):

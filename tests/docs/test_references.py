@@ -102,6 +102,8 @@ def module_exists(name: str) -> bool:
 
 def missing_modules(page: Path) -> Iterator[str]:
     text = text_of(page)
+    if page.name == "CHANGELOG.md":  # the first column of its table has the removed names
+        text = re.sub(r"(?m)^\|[^|]*\|", "", text)
     packages = "|".join(PACKAGES)
     for name in re.findall(rf"(?:python -m |from |import |`)((?:{packages})(?:\.\w+)+)", text):
         if name not in SPAN_ATTRIBUTES and not module_exists(name):
@@ -180,7 +182,7 @@ def test_every_page_that_the_code_names_exists() -> None:
 def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> None:
     page = text_of(ROOT / "docs" / "reference" / "command-line.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
-    documented = set(option.findall(page.partition("\n## Deprecated")[0]))
+    documented = set(option.findall(page))
     helps = [parser_of(name).format_help() for name in ("", *COMMANDS)]
     existing = {flag for text in helps for flag in re.findall(r"(?m)^  (?:-h, )?(--[\w-]+)", text)}
     assert documented == existing

@@ -1,4 +1,4 @@
-"""An operator moves three members of the first key-value service to today's, as the page says."""
+"""The commands of the upgrade page are those that work."""
 
 from pathlib import Path
 
@@ -8,7 +8,18 @@ from harness.archives.packing import unpack
 from harness.pages import Terminal, block
 from harness.waiting import TIMEOUT_SECONDS
 
-UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"
+UPGRADE = "docs/how-to/operating/upgrade.md"
+CHART = "docs/how-to/operating/kubernetes.md"
+REPAIR = "docs/how-to/operating/kubernetes-repair.md"
+
+
+def test_the_steps_for_the_chart_are_those_that_the_test_of_kubernetes_runs() -> None:
+    """`tests/deploy/check_kubernetes.py` takes them from the pages about the chart."""
+    stop, start, wait = (set(line.split()) for line in block(UPGRADE, "$ helm").splitlines())
+    maintenance = block(REPAIR, "rafthttp deploy/helm -f values.yaml --set maintenance")
+    assert stop == {*maintenance.split(), "allowDowntime=true"}
+    assert start == set(block(CHART, "helm upgrade").split())
+    assert wait == set(block(CHART, "release wait").splitlines()[0].split())
 
 
 @pytest.mark.wide

@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from harness.archives.packing import unpack
+from harness.pages import block, run_python
 from rafthttp import Config, Configuration, Server, SessionFSM, recover_cluster
 from rafthttp.raft import InmemNetwork, InmemTransport, Raft, SqliteStore
 from rafthttp.raft.errors import DataDirectoryError
@@ -16,14 +17,7 @@ from tests.legacy.notes import NAMES, Notes, open_stores, three_servers
 
 pytestmark = pytest.mark.slow
 
-
-def copy_stable_store(stable_store, log_store):
-    keys = (
-        b"HardState Configurations VotesFrom Committed Received Replacing"
-        b" Converting ClusterID Recovery FirstState Storage SavedState"
-    )
-    if log_store.get(b"HardState") is None:
-        log_store.set({key: stable_store.get(key) for key in keys.split()})
+UPGRADE = "docs/how-to/operating/upgrade.md"
 
 
 @pytest.fixture(params=["stable_store", "stable_store_continued"])
@@ -31,24 +25,25 @@ def answers(request, tmp_path):
     return unpack("0.1", request.param, tmp_path).answers
 
 
-def follow_recipe(directory):
+async def follow_recipe(directory):
     """Copy each server's stable store, and return the term and vote that it starts with."""
+    recipe = await run_python(block(UPGRADE, "def copy_stable_store"))
     votes = {}
     for name in NAMES:
         log, snapshots = open_stores(directory, name)
         with closing(log), closing(SqliteStore.open(directory / f"{name}-stable", name)) as stable:
-            copy_stable_store(stable, log)
+            recipe.copy_stable_store(stable, log)
             state = stored_state.inspect(log, snapshots, lambda *_: None).hard_state
         votes[name] = [state.term, state.voted_for]
     return votes
 
 
 async def test_the_recipe_keeps_the_vote_and_every_command(tmp_path, answers):
-    assert follow_recipe(tmp_path) == answers["votes"]
+    assert await follow_recipe(tmp_path) == answers["votes"]
     async with three_servers(tmp_path) as machines:
         assert [machine.notes for machine in machines] == [answers["notes"]] * 3
 
-    for name, (term, _) in follow_recipe(tmp_path).items():
+    for name, (term, _) in (await follow_recipe(tmp_path)).items():
         assert term > answers["votes"][name][0], "a second run keeps the later vote"
     async with three_servers(tmp_path) as machines:
         assert [machine.notes for machine in machines] == [answers["notes"]] * 3
@@ -74,4 +69,4 @@ async def test_without_the_recipe_the_data_are_refused_unchanged(
             await way(SessionFSM(Notes()) if has_sessions else Notes(), log, snapshots)
         assert log.get_records(log.first_index(), log.last_index(), 1 << 20) == before
         assert log.get(stored_state.COMMITTED) is None
-    assert follow_recipe(tmp_path) == answers["votes"]
+    assert await follow_recipe(tmp_path) == answers["votes"]

@@ -42,7 +42,7 @@ class Levels(msgspec.Struct, frozen=True):
     Attributes:
         loggers: the name and the level of each logger that has one; the root has no name.
         disabled: the level of `logging.disable`.
-        handlers: see `handlers_now`. It is None until a worker has sent its own. A supervisor sends None.
+        handlers: see `handlers_now`. A supervisor sends None.
     """
 
     loggers: tuple[tuple[str, int], ...] = ()

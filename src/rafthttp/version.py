@@ -7,5 +7,8 @@ from typing import Final
 
 VERSION: Final = "0.13.0"
 
+USER_AGENT: Final = f"raft-http/{VERSION}"
+"""Tells a member the release of each client, administrator and other member."""
+
 PREVIOUS_RELEASE: Final = (0, 12)
 """Only this release may share a cluster with this one. Its `ClusterState` is `OLDEST_SERVED`."""

@@ -6,8 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec import msgpack
+from starlette.applications import Starlette
+from starlette.responses import Response
+from starlette.routing import Route
 
 from harness.releases.library import PREVIOUS, build
+from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.streaming_clients import Tally, calling
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import AsyncClient, Node
@@ -17,6 +21,7 @@ from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.protocol.messages import FEATURE, Hello
 from rafthttp.http import Administrator, Listener, dial_tcp, new_secret, write_secret
 from rafthttp.http.security.access import allow_everybody
+from rafthttp.kv.client import KVClient
 from rafthttp.support.frames import read_frame
 from rafthttp.version import VERSION
 
@@ -84,3 +89,19 @@ def test_the_previous_release_reads_greetings_with_a_release(tmp_path):
     encoded = [msgpack.encode(greeting).hex() for greeting in greetings]
     output = previous.run(previous.environment(tmp_path, tmp_path), "reader", *encoded)
     assert output.split() == ["ann", "7", "cluster"]
+
+
+@pytest.mark.slow
+async def test_a_client_of_the_key_value_service_says_its_release():
+    agents = []
+
+    async def answer(request):
+        agents.append(request.headers["User-Agent"])
+        return Response(b"value")
+
+    listener = loopback_listener()
+    url = f"http://{address_of(listener)}"
+    app = Starlette(routes=[Route("/kv/key", answer)])
+    async with served(app, listener), KVClient([url]) as client:
+        assert await client.get("key") == b"value"
+    assert agents == [f"raft-http/{VERSION}"]

@@ -43,10 +43,7 @@ from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, Transport
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress, ServerID
-from rafthttp.version import VERSION
-
-USER_AGENT: Final = f"raft-http/{VERSION}"
-"""Tells a member the release of each client, administrator and other member."""
+from rafthttp.version import USER_AGENT
 
 CONNECTIONS_MAX: Final = 64
 """Calls to one member at a time, each on its own connection. More calls wait, within their

@@ -102,11 +102,11 @@ def test_the_wheel_holds_the_package_alone(wheel: Path) -> None:
 
 @pytest.mark.slow
 def test_the_package_imports_from_a_zip_file(wheel: Path) -> None:
-    """A zipapp is such a file. No deprecated name is used, so `compat` must stay unloaded."""
+    """A zipapp is such a file. No old data are read, so `legacy` must stay unloaded."""
     done = run(
         f"import sys; sys.path.insert(0, {str(wheel)!r})\n"
         "from rafthttp import RaftError, raft, version\n"
-        "print(raft.__file__, 'Raft' in dir(raft), 'rafthttp.compat' in sys.modules)"
+        "print(raft.__file__, 'Raft' in dir(raft), 'rafthttp.legacy' in sys.modules)"
     )
     assert (done.stdout, done.stderr) == (f"{wheel}/rafthttp/raft/__init__.py True False\n", "")
 

@@ -59,11 +59,9 @@ class Cluster:
 @pytest.mark.slow
 def test_attempts_are_recorded_only_when_all_members_know_them() -> None:
     cluster = Cluster()
-    assert not cluster.call(ClusterState.has_attempts)
     with pytest.raises(VersionError):
         cluster.attempt(0)
     cluster.upgrade()
-    assert cluster.call(ClusterState.has_attempts)
     assert cluster.attempt(0).answer == "begun"
     state = cluster.members.first.fsm.cluster
     for copy in (cluster.members.first.restarted(), cluster.members.replayed()):

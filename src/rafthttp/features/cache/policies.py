@@ -1,6 +1,6 @@
 """Which keys a full namespace evicts under `BY_AGE_SINCE`. This is part of the stored format.
 
-The name of a namespace decides, because clients of earlier releases must be covered, too.
+The name of a namespace decides its policy.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ def describe(cache: dict[str, Any]) -> Iterator[str]:
         shown = f"{len(cache['listed'])} of {cache['total']:,} namespaces"
         size = f"{cache['keys']:,} keys, {size_text(cache['size_bytes'])}"
         yield f"These are {shown}. In all: {size}, {cache['evictions']:,} evictions."
-    members = cache.get("local_reads", [])  # a member of an earlier release sends none
+    members = cache.get("local_reads", [])
     yield from table(_LOCAL_COLUMNS, [_local_reads(member) for member in members])
 
 

@@ -8,7 +8,7 @@ from typing import Final, Literal
 from rafthttp.features.locks.state import Locks
 from rafthttp.state.builtin.versions import FORMAT_1_SINCE
 from rafthttp.state.legacy_loader import load_legacy
-from rafthttp.state.machine import command, query
+from rafthttp.state.machine import command
 from rafthttp.state.since import since
 
 CLOCK_SECONDS_MAX: Final = 60.0
@@ -181,11 +181,6 @@ class Runs(Locks):
         run = self.runs.get(job)
         if run is not None and run.due == due:
             run.is_done = True
-
-    @query
-    def has_attempts(self) -> bool:
-        """Return whether all members know the commands of version 3."""
-        return self._active_version >= ATTEMPTS_SINCE
 
     @since(ATTEMPTS_SINCE)
     @command

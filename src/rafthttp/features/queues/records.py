@@ -105,8 +105,7 @@ class Message(PartlyCompared):
         attempts: This many deliveries have ended with "retry" or "dead".
         losses: This many deliveries have ended with the loss of its consumer.
         measure: This counts in place of a body that a command wrote, from `CHECKED_TASKS_SINCE` on.
-            It is a `Measure` as a plain tuple. With a new class here, release 0.6 would report
-            a damaged snapshot, and not that it needs an upgrade.
+            It is a `Measure` as a plain tuple.
         label: This is `REPORT_LABEL`, the label of the message's refusal (`refusals`), or empty.
         refused_ns: The first refusal was at this time, by the log's clock. 0 means never.
         dead_letter: A report has the number of its dead letter here. Other messages have 0.

@@ -519,7 +519,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         renewed_index = self.claims[fence].renewed
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
-            # A worker of release 0.6 shows its stop only by wanting nothing.
+            # Before `ENDINGS_SINCE`, a worker showed its stop only by wanting nothing.
             is_stopping = consumer.is_stopping if consumer.sends_updates else not consumer.queues
             is_stopping = is_stopping or self.has_paused_since(renewed_index)
             names = self._set_prefetch(owner, {}, 0)

@@ -90,8 +90,8 @@ class Membership:
         is_joining: Whether this node is looking for its cluster, or is asking to be added or moved.
         error: Why that has not succeeded yet, or None.
         check_server: If it is set, this node forms or joins no cluster with a server that fails it.
-        why_not_join: If it is set, it may return a reason to wait, instead of joining a server.
         cluster_refusal: The error of that check, after which the node's process must end.
+        why_not_join: If it is set, it may return a reason to wait, instead of joining a server.
     """
 
     def __init__(

@@ -155,7 +155,7 @@ class CallerClass:
 
     def answer(self, method: Method, table: ClassTable, answer: bytes) -> bytes:
         """Return an answer that was written with `table` as the client can read it."""
-        results.check_not_refused(answer)  # a client of release 0.8 would not know it as such
+        results.check_not_refused(answer)
         if self._shape is not None:
             generation, answer = self._shape.shapes.unstamp(method, answer)
             if results.is_error(answer) and not results.is_portable(answer):

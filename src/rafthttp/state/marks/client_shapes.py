@@ -25,7 +25,7 @@ class ClientShape:
         binding: has compared that program with the client's.
         table: has the client's names of classes.
         described: by owner, the client's parts.
-        removed: by owner, those of them with the mark `Removed`. Release 0.9 sends none.
+        removed: by owner, those of them with the mark `Removed`.
     """
 
     def __init__(

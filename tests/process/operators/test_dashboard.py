@@ -501,5 +501,5 @@ def test_the_page_shows_who_has_a_lease_and_why_not(page: Page, tmp_path: Path) 
         expect(page.locator("img")).to_have_count(0)
         assert_fits(page, tmp_path, "local-reads")
 
-        del overview["cache"]["local_reads"]  # as release 0.6 sends it
+        overview["cache"]["local_reads"] = []
         expect(card).to_be_hidden()

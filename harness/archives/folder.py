@@ -42,13 +42,13 @@ class Folder:
     shift_ns: int
     log: str = ""
 
-    def run(self, *lives: str, library: Library = TODAY) -> list[Any]:
+    def run(self, *lives: str) -> list[Any]:
         """Run actions in a process that then crashes, and return their answers; see `run.py`."""
         secret = self.path / "secret"
         secret.touch(0o600)
         secret.write_text(_SECRET)
-        paths = (library.source, ROOT, os.environ.get("PYTHONPATH"))  # that may plant a bug
-        environment = library.environment(self.path) | {
+        paths = (TODAY.source, ROOT, os.environ.get("PYTHONPATH"))  # that may plant a bug
+        environment = TODAY.environment(self.path) | {
             "PYTHONPATH": os.pathsep.join(map(str, filter(None, paths))),
             "RAFTHTTP_SECRET_FILE": str(secret),
             "ARCHIVE_PARTS": ",".join(self.parts),
@@ -56,7 +56,7 @@ class Folder:
             SHIFT: str(self.shift_ns),
         }
         environment.pop("PYTEST_CURRENT_TEST", None)  # the same program as at the recording
-        command = library.command("harness.archives.run", self.application, *lives)
+        command = TODAY.command("harness.archives.run", self.application, *lives)
         log = self.path / "log"
         log.unlink(missing_ok=True)
         with Program(command, cwd=self.path, env=environment, log=log) as program:
@@ -65,7 +65,7 @@ class Folder:
             finally:
                 self.log += program.output()
                 print(program.output())  # shown on a failure
-        assert code == -signal.SIGKILL, f"{lives} failed with {library.name}: {self.log[-3000:]}"
+        assert code == -signal.SIGKILL, f"{lives} failed: {self.log[-3000:]}"
         return json.loads((self.path / "answers.json").read_text())
 
     def edit(self, module: str, changes: dict[str, str]) -> None:

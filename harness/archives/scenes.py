@@ -11,12 +11,10 @@ class Step(NamedTuple):
     Attributes:
         lives: its actions; see `run.py`.
         without: parts of the scene that this process lacks.
-        release: the release that runs it, if that is not the one that records.
     """
 
     lives: tuple[str, ...]
     without: tuple[str, ...] = ()
-    release: str | None = None
 
 
 class Scene(NamedTuple):
@@ -51,17 +49,19 @@ SCENES: Final = {
     "shop": Scene("shop", ("cache", *_ADAPTERS), _BOTH_HALVES),
     "three_members": Scene("shop", ("cache", "tasks", "three"), _BOTH_HALVES, has_backup=False),
     "standalone": Scene("standalone", _ADAPTERS, _BOTH_HALVES),
-    "service": Scene("service", ("expiry",), _BOTH_HALVES),
+    "service": Scene("service", (), _BOTH_HALVES),
     "on_disk": Scene("ledger", (), _BOTH_HALVES),
     "full_stores": Scene("full_stores", (), _WHOLE_LOG, has_backup=False),
     "traffic": Scene("traffic", (), _WHOLE_LOG, has_backup=False),
-    "shapes": Scene("shapes", ("tasks", "containers"), _WHOLE_LOG, has_backup=False),
+    "shapes": Scene("shapes", (), _WHOLE_LOG, has_backup=False),
     "migrated": Scene(
         "prices",
         ("euros", "repeats"),
         (_in_cents("order_in_cents"), Step(("wait_for_euros,snapshot,order_in_euros",))),
     ),
-    "crash_then_new_class": Scene("prices", _CONVERTED, (_in_cents("order_in_cents"),), False),
+    "crash_then_new_class": Scene(
+        "prices", _CONVERTED, (_in_cents("order_in_cents"),), has_backup=False
+    ),
     "pending_under_a_hold": Scene(
         "prices",
         _CONVERTED,

@@ -8,4 +8,6 @@ feature a new *part*: a program uses only the parts that its archive lists. The 
 - `add` writes something else, and returns how often it has been called on these data.
 - `finish` runs what waits, such as tasks, and returns the outcome.
 - `snapshot` and `backup` do what they say. Without `data`, a start restores the backup.
+
+Those that only open data of one early release cannot write.
 """

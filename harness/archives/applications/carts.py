@@ -31,17 +31,6 @@ def open_data(_actions):
 
 
 class Opened:
-    async def write(self):
-        DATA.mkdir()
-        for name in ("replayed", "restored"):
-            copy = Copy(Shop)
-            copy.activate()
-            copy.call(Shop.add)
-            if name == "restored":
-                copy.fsm.restore(BytesIO(copy.take_snapshot()))
-            copy.call(Shop.add)
-            (DATA / name).write_bytes(copy.take_snapshot())
-
     async def read(self):
         """Return whether the copies agree after the activation."""
         checksums = set()
@@ -53,5 +42,3 @@ class Opened:
             copy.compare()
             checksums.add(copy.fsm.history.checksum)
         return "agree" if len(checksums) == 1 else "differ"
-
-    finish = read

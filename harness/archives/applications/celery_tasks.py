@@ -83,10 +83,8 @@ def write(half):
     signature(echo, "delayed", "later", half).apply_async(countdown=MONTH)
     with worker("now"):
         wait_for(half, "early", "done", "failed")
-    if "revocations" in PARTS:
-        signature(echo, "revoked", "later", half).apply_async(countdown=MONTH).revoke()
-    if "beat" in PARTS:
-        run_beat(*HALVES[: HALVES.index(half) + 1])
+    signature(echo, "revoked", "later", half).apply_async(countdown=MONTH).revoke()
+    run_beat(*HALVES[: HALVES.index(half) + 1])
 
 
 def read():

@@ -8,23 +8,10 @@ from io import BytesIO
 
 from harness.archives.applications.common import DATA
 from rafthttp import Log, StateMachine
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
-
-_library_state = ()
-try:
-    from rafthttp.features.cluster_state import ClusterState
-    from rafthttp.state.replica.fsm import TypedFSM
-
-    _library_state = (ClusterState,)
-except ImportError:  # up to 0.6, `TypedFSM` chooses that class itself
-    try:
-        from rafthttp.state.replica.fsm import TypedFSM
-    except ImportError:  # 0.2
-        from rafthttp.state.typed_fsm import TypedFSM
-try:
-    from rafthttp.state.replica.comparison import StateDivider
-except ImportError:  # 0.2 compares no parts
-    StateDivider = None
+from rafthttp.state.replica.comparison import StateDivider
+from rafthttp.state.replica.fsm import TypedFSM
 
 _START_NS = 10**18
 _ENTRY_NS = 10**8
@@ -38,7 +25,7 @@ class Empty(StateMachine):
 
 class Copy:
     def __init__(self, application=Empty):
-        self.fsm = TypedFSM(application, *_library_state)
+        self.fsm = TypedFSM(application, ClusterState)
         self.log = []
         self.checksums = []
 
@@ -53,23 +40,22 @@ class Copy:
         time_ns = _START_NS + index * _ENTRY_NS
         self.fsm.apply(Log(index, 1, LogType.COMMAND, entry, appended_at_ns=time_ns))
         history = self.fsm.history
-        self.checksums.append([index, history.checksum, getattr(history, "results", 0)])
+        self.checksums.append([index, history.checksum, history.results])
 
     def call(self, function, *arguments):
         self.apply(self.fsm.encode(function, arguments, {})[1])
 
     def call_library(self, name, *arguments):
-        self.call(getattr(type(self.state), name), *arguments)
+        self.call(getattr(ClusterState, name), *arguments)
 
     def activate(self):
         self.apply(self.fsm.activation())
 
     def compare(self):
         """Let the checksum cover the whole state."""
-        if StateDivider:
-            divider = StateDivider(self.fsm.rules)
-            while parts := divider.next_parts(self.fsm.rules):
-                self.call_library("compare", parts)
+        divider = StateDivider(self.fsm.rules)
+        while parts := divider.next_parts(self.fsm.rules):
+            self.call_library("compare", parts)
 
     def take_snapshot(self):
         sink = BytesIO()

@@ -7,7 +7,7 @@ import django
 from django.core.cache import cache
 
 from harness.waiting import wait_until
-from rafthttp.contrib.django import tasks_worker
+from rafthttp.contrib.django.tasks_worker import DjangoWorker
 
 if django.VERSION >= (6, 0):
     from django.tasks import task, task_backends
@@ -15,7 +15,6 @@ else:
     from django_tasks import task, task_backends
 
 HALVES = ("first", "second")
-DjangoWorker = getattr(tasks_worker, "DjangoWorker", None) or tasks_worker.Worker  # up to 0.7
 
 
 @task

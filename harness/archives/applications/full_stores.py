@@ -4,13 +4,9 @@ import random
 from contextlib import nullcontext
 
 from harness.archives.applications.copies import Copy
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Limit, encode
-
-try:
-    from rafthttp.features.cache.requests import CacheRequests
-except ImportError:  # up to 0.7
-    from rafthttp.features.cache.requests import Requests as CacheRequests
 
 NAMESPACES = [
     "django/pages",
@@ -42,8 +38,7 @@ def overfill(copy, seed):
         copy.call_library("change_cache", 0, store.data)
         put = calls.put("mail", b"body", delay=rng.choice([0, 5, 86400]))
         copy.call_library("change_queues", 0, put.data)
-    if type(copy.state).version >= 13:
-        overfill_with_revoked_messages_and_replies(copy)
+    overfill_with_revoked_messages_and_replies(copy)
     copy.compare()
 
 
@@ -54,7 +49,7 @@ def describe_contents(copy):
     assert all(namespace.evictions for namespace in namespaces.values())
     busy = copy.state.message_queues.get("busy")
     return {
-        "busy": busy and sorted([*busy.waiting, *getattr(busy, "revoked", ())]),
+        "busy": busy and sorted([*busy.waiting, *busy.revoked]),
         "keys": {name: list(namespace.records) for name, namespace in namespaces.items()},
         "costs": {name: namespace.size_bytes for name, namespace in namespaces.items()},
         "messages": sorted(message.number for message in messages),

@@ -7,7 +7,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from harness.archives.applications.common import DATA, InProcess, restore_if_lost, serving
-from harness.waiting import TIMEOUT_SECONDS, until
+from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, StateMachine, command
 
 
@@ -66,25 +66,6 @@ async def open_data(_actions):
 
 
 class Opened(InProcess):
-    async def write_first(self):
-        for number in range(20):
-            await self.node.call(Party.invite, f"guest {number}")
-
-    async def write_second(self):
-        await self.node.call(Party.invite, "in the log")
-
-    async def wait_for_format_3(self):
-        await until(lambda: self.node._typed.fsm.cluster._active_version == 18, "the upgrade")
-
-    async def write_third(self):
-        await self.node.call(Party.invite, "after the upgrade")
-
-    async def write_odd(self):
-        await self.node.call(Party.set_extra, True)
-
-    async def write_review(self):
-        await self.node.call(Party.review, Review(stars=7))
-
     async def try_snapshot(self):
         """Return why a snapshot fails, or None."""
         try:

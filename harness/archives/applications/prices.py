@@ -22,7 +22,8 @@ from harness.archives.applications.common import (
 )
 from harness.archives.applications.queues import wait_for_queue
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp import Node, Raft, Removed, Renamed, StateMachine, Was, command, migration
+from rafthttp import Node, Removed, Renamed, StateMachine, Was, command, migration
+from rafthttp.raft import Raft
 
 HAS_EUROS = "euros" in PARTS
 HAS_MIGRATION = HAS_EUROS and "converters" not in PARTS
@@ -142,11 +143,6 @@ class Opened(InProcess):
         price = Decimal("7.25")
         return await self.node.call_once("euros", Shop.order, price, Order(price=price, **ANN))
 
-    async def order_before_migration(self):
-        """Until the migration has run, prices are still in cents."""
-        order = Order.model_construct(price=725, fee=50, **ANN)
-        await self.node.call_once("pending", Shop.order, 725, order)
-
     async def enqueue_from_view(self):
         await self.node.enqueue("ship", 1999, Order(price=1999, **ANN))
 
@@ -174,5 +170,5 @@ class Opened(InProcess):
         return await self.node.call(Shop.add)
 
     async def finish(self):
-        await wait_for_queue(self.node._ask, "task/ship", waiting=0, held=0)
+        await wait_for_queue(self.node.process.ask, "task/ship", waiting=0, held=0)
         return self.shipped

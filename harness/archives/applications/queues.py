@@ -1,13 +1,7 @@
 """Look into the queues. `ask` is an async function that makes one of their calls."""
 
 from harness.archives.applications.common import eventually
-
-try:
-    from rafthttp.features.queues import calls
-except ImportError:  # up to 0.3
-    calls = None
-if calls and not hasattr(calls, "read_stats"):  # 0.6
-    calls.read_stats = calls.figures
+from rafthttp.features.queues import calls
 
 _FIGURES = ("waiting", "delayed", "held", "dead")
 _OF_MESSAGES = ("number", "state", "priority", "attempts", "losses", "error")

@@ -7,7 +7,6 @@ import httpx
 from harness.archives.applications.common import (
     ADDRESS,
     DATA,
-    PARTS,
     Operated,
     restore_if_lost,
     running_command,
@@ -48,9 +47,8 @@ class Opened(Operated):
     async def write(self, half, numbers):
         for number in numbers:
             await self.create(number)
-        if "expiry" in PARTS:
-            await self.send("PUT", f"/kv/{half}/expiring?ttl=5h", content=b"soon")
-            await self.send("PUT", f"/kv/{half}/expired?ttl=0.001", content=b"gone")
+        await self.send("PUT", f"/kv/{half}/expiring?ttl=5h", content=b"soon")
+        await self.send("PUT", f"/kv/{half}/expired?ttl=0.001", content=b"gone")
 
     async def write_first(self):
         await self.write("first", range(20))

@@ -2,7 +2,6 @@
 
 from contextlib import nullcontext
 
-from harness.archives.applications.common import PARTS
 from harness.archives.applications.copies import Copy
 from harness.archives.applications.venues import Venues
 
@@ -10,10 +9,8 @@ from harness.archives.applications.venues import Venues
 def use(copy):
     for size in (3, 4200) * 6:  # enough entries for a second of the log's time, and so a sample
         copy.call(Venues.fill, size)
-    if "tasks" in PARTS:
-        copy.call(Venues.remind)
-    if "containers" in PARTS:
-        copy.call(Venues.fill_other)
+    copy.call(Venues.remind)
+    copy.call(Venues.fill_other)
     copy.compare()
 
 

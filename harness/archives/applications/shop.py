@@ -1,4 +1,4 @@
-"""The main application: a typed state, and every feature of a node. See `PARTS` for the choice."""
+"""The main application: a typed state, and every feature of a node."""
 
 import asyncio
 import math
@@ -126,10 +126,8 @@ class Opened(InProcess):
             await self.node.call(Shop.remark, number, Note(text=f"order/{number}"))
         await self.write_locks(half)
         await self.write_jobs(half)
-        if "cache" in PARTS:
-            await self.write_cache(half)
-        if "tasks" in PARTS:
-            await self.write_tasks(half)
+        await self.write_cache(half)
+        await self.write_tasks(half)
         if adapters:
             await asyncio.to_thread(adapters.write, half)
 
@@ -190,7 +188,7 @@ class Opened(InProcess):
         await node.enqueue("deliver", Letter(f"urgent {half}"), priority=5)
         await node.enqueue("deliver", Letter(f"delayed {half}"), delay=24 * HOUR)
         await node.enqueue("forward", Letter(f"dead {half}"))
-        await wait_for_queue(ask_of(node), "task/forward", dead=list(ORDERS).index(half) + 1)
+        await wait_for_queue(node.process.ask, "task/forward", dead=list(ORDERS).index(half) + 1)
 
     # -- reading
 
@@ -205,7 +203,7 @@ class Opened(InProcess):
             found["cache"] = await self.read_cache()
         if "tasks" in PARTS:
             await self.node.enqueue("deliver", Letter("the key is taken"), key="first")
-            found["queues"] = await read_queues(ask_of(self.node))
+            found["queues"] = await read_queues(self.node.process.ask)
         if adapters:
             found |= await asyncio.to_thread(adapters.read)
         return found
@@ -240,7 +238,7 @@ class Opened(InProcess):
     async def finish(self):
         found = {}
         if "tasks" in PARTS:
-            ask = ask_of(self.node)
+            ask = self.node.process.ask
             await wait_for_queue(ask, "task/deliver", waiting=0, held=0)
             letters = (await self.node.read()).delivered
             found["delivered"] = describe(letters)
@@ -254,10 +252,6 @@ class Opened(InProcess):
         state = await self.node.read()
         assert state.ticks == sorted(set(state.ticks)), "a run was repeated"
         return found | {"imports": state.imports}
-
-
-def ask_of(node):
-    return node._ask
 
 
 async def read_state(node):

@@ -50,17 +50,9 @@ class Opened:
     def __init__(self, nodes):
         self.nodes = nodes
 
-    async def write(self):
-        await self.nodes[0].call(Theatre.sell_seats)
-        await self.nodes[2].read()
-        await self.nodes[2].raft.snapshot()
-        await self.nodes[0].call(Theatre.add)
-
     async def read(self):
         """Return the seats that are left in each copy."""
         return [(await node.read()).shows[0].left for node in self.nodes]
-
-    finish = read
 
     async def wait_for_report(self):
         """Write until the leader reports members whose copies differ, and return them."""

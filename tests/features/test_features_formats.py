@@ -55,8 +55,16 @@ def used_state(activation=None):
     return fsm
 
 
-def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "4351ae6c227ee2a6f2da7b6a711daa99"
+@pytest.mark.parametrize(
+    ("version", "digest"),
+    [
+        (18, "4351ae6c227ee2a6f2da7b6a711daa99"),
+        (ClusterState.version, "7aeae13930e504073903c1f285b16bbd"),
+    ],
+)
+def test_the_schema_has_its_digest_and_its_commands(version, digest, monkeypatch):
+    monkeypatch.setattr(ClusterState, "version", version)
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == digest
     names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
         change_queues compare confirm_lease_members consume declare end end_attempt end_drain
         end_pause expire expire_all find_holders mark_cache_reads poll_clocks release renew
@@ -72,8 +80,12 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
     assert TypedFSM(Counter, ClusterState).release == "1 (a53815)"
 
 
-def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x80AC6813
+@pytest.mark.parametrize(
+    ("version", "checksum"), [(18, 0x80AC6813), (ClusterState.version, 0xD724FD0D)]
+)
+def test_a_snapshot_has_its_bytes(version, checksum, monkeypatch):
+    monkeypatch.setattr(ClusterState, "version", version)
+    assert crc32(snapshot_of(used_state())) == checksum
 
 
 def test_a_snapshot_of_version_6_is_restored():

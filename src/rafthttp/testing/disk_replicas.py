@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from rafthttp.raft.config import Config
+from rafthttp.raft.core.ready import HardState
 from rafthttp.raft.errors import describe_error
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.lifecycle import restore_and_load
-from rafthttp.raft.runtime.log.stored_state import reset_log
+from rafthttp.raft.runtime.log.stored_state import HARD_STATE, encode_hard_state, reset_log
 from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of, with_position
 from rafthttp.raft.runtime.on_disk.position import Position
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
@@ -210,7 +211,8 @@ class DiskReplica(Replica):
         known = self._agreement.log
         known.extend([log for log in logs if log.index > len(known)])
         records = [encode_log(log.index, log.term, log.type, log.data, b"", 0) for log in logs]
-        self._log_store.write([LogWrite({}, None, (LogBatch(logs[0].index, _TERM, records),))])
+        values = {HARD_STATE: encode_hard_state(HardState(_TERM, None))}
+        self._log_store.write([LogWrite(values, None, (LogBatch(logs[0].index, _TERM, records),))])
         super()._applied(logs, results)
 
     def _compare(self, *, is_restored: bool = False) -> None:

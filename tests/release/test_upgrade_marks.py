@@ -1,18 +1,9 @@
-"""Marks wait until every member has a raft-http that knows them, and outlast later upgrades."""
+"""Marks and migrations outlast a rolling upgrade of raft-http."""
 
 import pytest
 
 from harness.releases.billing import BillingCluster
-from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import (
-    FIRST_WITH_MARKS,
-    FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
-    build,
-    name_of,
-    releases_since,
-)
-from harness.waiting import wait_until
+from harness.releases.clusters import TypedCluster
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
@@ -29,37 +20,10 @@ MARKED = {
 }
 
 
-@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS], ids=name_of)
-def test_one_deployment_brings_the_library_and_a_migration(commit, today, tmp_path):
-    with TypedCluster(tmp_path, module="post_office") as office:
-        first, second, last = office.members
-        office.start(build(commit))
-        with office.writing() as more_writes:
-            more_writes()
-            office.edit(MARKED)
-            for member in (first, second):
-                office.start(today, member)
-                more_writes()
-            office.lead(first)
-
-            def detail():
-                return office.request("GET", "/servers", first).json()["detail"]
-
-            wait_until(lambda: "n3 runs a raft-http before 0.9" in detail(), "the cause is shown")
-            assert office.read(first)["stamps"] == 0
-            office.start(today, last)
-            wait_until(lambda: office.read(last)["stamps"] == 7, "the migration")
-            more_writes()
-            office.wait_for_comparison()
-        assert office.check_copies()["stamps"] == 7
-        assert office.log_lines(DIFFERS) == []
-
-
-@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_MARKS), ids=name_of)
-def test_a_task_from_before_a_migration_waits_through_a_rolling_upgrade(commit, today, tmp_path):
+def test_a_task_from_before_a_migration_waits_through_a_rolling_upgrade(release, today, tmp_path):
     with BillingCluster(tmp_path) as cluster:
         first, second, last = cluster.members
-        cluster.bill_and_migrate(build(commit))
+        cluster.bill_and_migrate(release)
         with cluster.writing() as more_writes:
             cluster.kill(first)  # a clean stop would leave it no entries to replay
             cluster.start(today, first)
@@ -78,15 +42,17 @@ def test_a_task_from_before_a_migration_waits_through_a_rolling_upgrade(commit, 
         cluster.check_copies()
 
 
-def test_release_wait_follows_an_upgrade_from_the_first_release_with_marks(today, tmp_path):
+def test_release_wait_follows_one_deployment_of_the_library_and_a_migration(
+    release, today, tmp_path
+):
     with TypedCluster(tmp_path, module="post_office") as office:
         first, second, last = office.members
-        office.start(build(FIRST_WITH_MARKS))
+        office.start(release)
 
         def wait():
             return office.command_line(today, last, "release", "wait")
 
-        assert "with raft-http 0.9" in wait()
+        assert f"with raft-http {release.name}" in wait()
         office.edit(MARKED)
         for member in (first, second, last):
             office.start(today, member)

@@ -12,14 +12,7 @@ from harness.hosts import is_running
 from harness.pages import Terminal, block
 from harness.processes import preloads
 from harness.releases.clusters import APPLICATIONS, DIFFERS
-from harness.releases.library import (
-    FIRST_WITH_BEAT,
-    FIRST_WITH_REVOCATIONS,
-    Library,
-    build,
-    name_of,
-    releases_since,
-)
+from harness.releases.library import Library
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls
@@ -60,14 +53,13 @@ class Site:
         assert program.wait(2 * TIMEOUT_SECONDS) == 0, program.output()
         return program.output()
 
-    def start(self, library, *addresses, flags=""):
+    def start(self, library, *addresses):
         """Starts or restarts members with the command of the page."""
         command = block(PAGE, "$ rafthttp member").splitlines()[0].removeprefix("$ ")
         for address in addresses:
             if address in self.members:
                 self.members[address].stop()
-            line = f"{command.replace(FIRST, address)} {flags}"
-            self.members[address] = self.spawn(library, line)
+            self.members[address] = self.spawn(library, command.replace(FIRST, address))
         for address in addresses:
             self.members[address].wait_for("URL for your settings")
         self.terminal.ready(*addresses)
@@ -116,11 +108,6 @@ class Site:
             assert count("daily") == 1
 
 
-@pytest.fixture(params=releases_since(FIRST_WITH_BEAT), ids=name_of)
-def release(request):
-    return build(request.param)
-
-
 @pytest.fixture
 def site(tmp_path):
     with Terminal(tmp_path) as terminal:
@@ -130,7 +117,7 @@ def site(tmp_path):
         assert [server.log for server in terminal.servers if DIFFERS in server.output()] == []
 
 
-def test_each_version_opens_the_log_of_the_other_and_a_backup_is_restored(release, today, site):
+def test_each_version_opens_the_log_of_the_other_under_a_hold(release, today, site):
     site.start(release, FIRST)
     site.work(release)
     site.hold(release)
@@ -138,10 +125,6 @@ def test_each_version_opens_the_log_of_the_other_and_a_backup_is_restored(releas
         site.kill(FIRST)
         site.start(library, FIRST)
         site.work(library)
-    site.run(release, "rafthttp backup saved")
-    site.run(today, f"rafthttp restore saved --data-dir restored --address {FIRST}")
-    site.start(today, FIRST, flags="--data-dir restored")
-    site.work(today)
 
 
 def test_tasks_wait_through_a_rolling_upgrade_and_the_way_back(release, today, site):
@@ -174,19 +157,6 @@ def test_a_running_command_of_the_release_starts_todays_member(
     site.run(today, f"rafthttp reload {site.members[FIRST].pid}")
     site.work(today)
     assert VERSION in site.status()
-
-
-@pytest.mark.parametrize(
-    "release", releases_since(FIRST_WITH_REVOCATIONS), ids=name_of, indirect=True
-)
-def test_revoked_tasks_stay_revoked_and_delayed_ones_can_be_revoked(release, today, site):
-    site.start(release, FIRST)
-    site.run(release, "revoking_client send in-snapshot")
-    site.run(release, "rafthttp snapshot")
-    site.run(release, "revoking_client send in-log")
-    site.kill(FIRST)
-    site.start(today, FIRST)
-    site.run(today, "revoking_client check in-snapshot in-log")
 
 
 def test_beats_of_both_versions_take_turns_and_keep_the_last_runs(release, today, site):

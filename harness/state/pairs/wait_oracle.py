@@ -1,49 +1,27 @@
-"""Judge a `Wait`: the user's converters, applied once and in order, give the right value.
-
-Release 0.11 runs this module, too. So it imports only what both have, and gets the rest as a
-`Product`.
-"""
+"""Judge a `Wait`: the user's converters, applied once and in order, give the right value."""
 
 import logging
 import re
-from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
 from logging.handlers import BufferingHandler
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from harness.state.pairs.classes import CLASSES
 from harness.state.pairs.programs import loaded
 from harness.state.pairs.values import carry, with_types
+from harness.state.typed_members import Members
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.arguments import TaskSignature, build_enqueue_call
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.features.queues.operations import Join, Work
 from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.replica.stored_log import warn_of_task_marks
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 _QUEUE = "task/receive"
 _CONSUMER = "consumer/worker"
 _NOW_NS = 1_700_000_000_000_000_000
-
-
-class Product(NamedTuple):
-    """What differs between the releases of raft-http.
-
-    Attributes:
-        members: the class `Members` of its own harness.
-        write_broadcast: gives the body of a broadcast.
-        build_value_reader: gives what reads it.
-        stamp_of: gives the last arguments of `build_enqueue_call` for the view of a `TypedFSM`.
-        warnings_of: gives those of a `TrialResult`.
-        warn_at_start: gives the warnings of a `TypedFSM` about marks that no trial looks at.
-    """
-
-    members: type
-    write_broadcast: Callable[[Any], bytes]
-    build_value_reader: Callable[[Any], Any]
-    stamp_of: Callable[[Any], tuple[Any, ...]]
-    warnings_of: Callable[[Any], list[str]]
-    warn_at_start: Callable[[Any], list[str]]
 
 
 class Outcome(NamedTuple):
@@ -74,14 +52,14 @@ class _RefusedError(Exception):
     pass
 
 
-def judge_wait(wait, product):
+def judge_wait(wait):
     """Let a value wait through its releases, and read it with the last one."""
     with ExitStack() as stack:
         programs = [
             stack.enter_context(loaded(f"shop_{number}", source))
             for number, source in enumerate(wait.write_programs(), 1)
         ]
-        run = _Run(wait, product, programs)
+        run = _Run(wait, programs)
         try:
             difference = run.compare()
         except _RefusedError as error:
@@ -89,10 +67,10 @@ def judge_wait(wait, product):
         return Outcome(difference, warnings=tuple(run.warnings))
 
 
-def _with_task(members, signatures):
+def _with_task(signatures):
     """Return a class of members whose trial knows the task of each release, as a node's does."""
 
-    class MembersWithTask(members):
+    class MembersWithTask(Members):
         def try_activation(self):
             fsm = self.first.restarted().fsm
             fsm.cluster.declare_task(signatures[type(fsm.application)])
@@ -115,13 +93,12 @@ def _collecting(warnings):
 
 
 class _Run:
-    def __init__(self, wait, product, programs):
+    def __init__(self, wait, programs):
         self.warnings = []
         self._wait = wait
-        self._product = product
         self._programs = programs
         self._signatures = {one.Shop: TaskSignature("receive", one.receive) for one in programs}
-        self._members = _with_task(product.members, self._signatures)(programs[0].Shop)
+        self._members = _with_task(self._signatures)(programs[0].Shop)
         self._bytes = b""
         """A broadcast or an answer, which waits outside of the state."""
 
@@ -167,12 +144,12 @@ class _Run:
             raise _RefusedError(f"the start: {error}") from error
         fsm = self._members.first.fsm
         fsm.cluster.declare_task(self._signatures[program.Shop])
-        self.warnings += self._product.warn_at_start(fsm)
+        self.warnings += warn_of_task_marks(fsm, is_brief=True)
 
     def _activate(self):
         if self._members.first.fsm.rules.needs_trial:
             result = self._members.try_activation()
-            self.warnings += self._product.warnings_of(result)
+            self.warnings += result.warnings
             if result.faults:
                 raise _RefusedError(f"the trial: {'. '.join(result.faults)}")
         self._members.activate()
@@ -186,14 +163,14 @@ class _Run:
             case "task from a command":
                 members.call(program.Shop.send)
             case "task from a view":
-                self._enqueue(self._signatures[program.Shop], program, self._product.stamp_of(fsm))
+                self._enqueue(self._signatures[program.Shop], program, (fsm.task_version,))
             case "task from a Client":
                 self._enqueue("receive", program, ())
             case "dead letter":
                 members.call(program.Shop.send)
                 self._fail_task()
             case "broadcast":
-                self._bytes = self._product.write_broadcast(program.given())
+                self._bytes = write_broadcast(program.given())
             case "remembered result":
                 self._bytes = members.apply(fsm.encode(program.Shop.quote, (), {})[1])
 
@@ -222,7 +199,7 @@ class _Run:
                 return value
             case "broadcast":
                 with _collecting(self.warnings):
-                    return self._product.build_value_reader(program.Item)(self._bytes)
+                    return build_value_reader(program.Item)(self._bytes)
             case "remembered result":
                 return fsm.result(fsm.method(program.Shop.quote), self._bytes)
             case "dead letter":

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import django
 from celery import Celery
-from celery.exceptions import Reject
 from django.conf import settings
 
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
@@ -43,8 +42,6 @@ def ship(queue, text):
         runs.write(f"{queue}: {text}\n")
     while text == "slow" and not (DIRECTORY / "finish").exists():
         time.sleep(0.1)
-    if text == "rejected":
-        raise Reject("no such address", requeue=False)
     return f"shipped {text}"
 
 

@@ -2,21 +2,19 @@
 
 import json
 import sys
-from datetime import UTC, datetime, timedelta
 
 from celery.contrib.testing.worker import start_worker
 from django.core.management import call_command
 from parcels import TIMEOUT, app, ship_with_celery, ship_with_django
 
 
-def send(queue, delays):
+def send(queue, texts):
     """Sends both tasks for each text, and returns their ids."""
     ids = {}
-    for text, delay in delays.items():
-        due = datetime.now(UTC) + timedelta(seconds=delay) if delay else None
+    for text in texts:
         ids[text] = [
-            ship_with_celery.apply_async((queue, text), queue=queue, eta=due).id,
-            ship_with_django.using(queue_name=queue, run_after=due).enqueue(queue, text).id,
+            ship_with_celery.apply_async((queue, text), queue=queue).id,
+            ship_with_django.using(queue_name=queue).enqueue(queue, text).id,
         ]
     return ids
 

@@ -1,4 +1,4 @@
-"""A member with tasks and local reads. Each write enqueues a letter, which waits for a courier."""
+"""A member with tasks. Each write enqueues a letter, which waits for a courier."""
 
 from dataclasses import dataclass
 from decimal import Decimal
@@ -35,7 +35,6 @@ class PostOffice(Probe):
 
 # Without trailing entries, a member that starts needs its snapshot.
 node = Node(PostOffice, config=Config(trailing_logs=0), timeout=60)
-notices = node.cache.namespace("notices", local_reads=True)
 
 if IS_COURIER:
 
@@ -44,19 +43,8 @@ if IS_COURIER:
         await node.call(PostOffice.record, letter)
 
 
-@node.task(attempts=1)
-async def forward(letter: Letter):
-    if not IS_COURIER:
-        raise LookupError("no courier")
-    await node.call(PostOffice.record, letter)
-
-
 async def write(number):
     return {"numbers": await node.call_once(f"post/{number}", PostOffice.post, number)}
-
-
-async def enqueue(text, task="deliver", **options):
-    await node.enqueue(task, Letter(text), **options)
 
 
 async def delivered():
@@ -64,12 +52,4 @@ async def delivered():
     return [f"{letter.text} for {letter.postage}" for letter in state.delivered]
 
 
-async def set_notice(text):
-    await notices.set("notice", text)
-
-
-async def get_notice():
-    return await notices.get("notice")
-
-
-serve(node, write, enqueue, delivered, set_notice, get_notice, without=("delivered",))
+serve(node, write, delivered, without=("delivered",))

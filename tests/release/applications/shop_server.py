@@ -1,15 +1,12 @@
-"""A member of the shop, with locks and jobs."""
-
-from contextlib import AsyncExitStack
+"""A member of the shop, with jobs."""
 
 from serving import describe, serve
 from shop import Note, Shop, make_order, make_parcel, make_settings
 
-from rafthttp import Config, Node, TimedOutError
+from rafthttp import Config, Node
 
 # Without trailing entries, a member that misses a snapshot gets it from the leader.
 node = Node(Shop, config=Config(trailing_logs=0))
-held = AsyncExitStack()
 
 
 @node.job(once=True, ttl=30)
@@ -33,27 +30,4 @@ async def write(number):
     }
 
 
-async def jobs():
-    state = await node.read()
-    return {"imports": list(state.imports), "ticks": [due.isoformat() for due in state.ticks]}
-
-
-async def fence(name, ttl=10):
-    async with node.lock(name, ttl=ttl) as lock:
-        return lock.fence
-
-
-async def hold(name):
-    """Takes a lock, and keeps it for an hour after the end of this process."""
-    return (await held.enter_async_context(node.lock(name, ttl=3600))).fence
-
-
-async def is_free(name):
-    try:
-        async with node.lock(name, ttl=3600, timeout=0):
-            return True
-    except TimedOutError:
-        return False
-
-
-serve(node, write, jobs, fence, hold, is_free, without=("imports", "ticks"))
+serve(node, write, without=("imports", "ticks"))

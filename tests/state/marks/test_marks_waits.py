@@ -5,7 +5,6 @@ import re
 import pytest
 
 from harness.state.pairs.retypings import RETYPINGS
-from harness.state.pairs.todays_product import TODAY
 from harness.state.pairs.wait_oracle import judge_wait
 from harness.state.pairs.waits import PLACES, WAITS, Wait
 
@@ -131,7 +130,7 @@ def is_acceptable(wait, outcome):
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", select_reviewed(WAITS.sample(SEED, 16)), ids=str)
 def test_a_value_is_right_or_its_mark_is_refused_or_warned_of(wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert is_acceptable(wait, outcome), outcome
 
@@ -140,7 +139,7 @@ def test_a_value_is_right_or_its_mark_is_refused_or_warned_of(wait):
 @pytest.mark.parametrize("part", range(WIDE_PARTS))
 def test_all_pairs_of_choices_are_right_or_refused_or_warned_of(part):
     waits = select_reviewed(WAITS.cover(SEED))[part::WIDE_PARTS]
-    outcomes = {wait: judge_wait(wait, TODAY) for wait in waits}
+    outcomes = {wait: judge_wait(wait) for wait in waits}
 
     assert {wait: one for wait, one in outcomes.items() if not is_acceptable(wait, one)} == {}
 
@@ -154,7 +153,7 @@ def test_a_value_of_both_types_outside_of_a_class_is_right_or_refused_or_warned_
         for name, retyping in RETYPINGS.items()
         if retyping.relation != "distinct"
     ]
-    outcomes = {wait: judge_wait(wait, TODAY) for wait in waits if wait.is_possible()}
+    outcomes = {wait: judge_wait(wait) for wait in waits if wait.is_possible()}
 
     assert {wait: one for wait, one in outcomes.items() if not is_acceptable(wait, one)} == {}
 
@@ -162,7 +161,7 @@ def test_a_value_of_both_types_outside_of_a_class_is_right_or_refused_or_warned_
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", RIGHT, ids=str)
 def test_a_value_whose_type_or_message_shows_its_age_is_right(wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert outcome.is_right, outcome
 
@@ -170,7 +169,7 @@ def test_a_value_whose_type_or_message_shows_its_age_is_right(wait):
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", REFUSED, ids=str)
 def test_a_value_that_is_certainly_wrong_fails_the_trial(wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert outcome.refusal.startswith("the trial"), outcome
     assert outcome.names(wait.mark)
@@ -179,7 +178,7 @@ def test_a_value_that_is_certainly_wrong_fails_the_trial(wait):
 @pytest.mark.slow
 @pytest.mark.parametrize(("is_of_kind", "wait"), ONLY_WARNED, ids=[str(w) for _, w in ONLY_WARNED])
 def test_a_listed_cell_is_only_warned_of(is_of_kind, wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert is_of_kind(wait)
     assert outcome.difference, outcome
@@ -189,7 +188,7 @@ def test_a_listed_cell_is_only_warned_of(is_of_kind, wait):
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", UNNAMED_RESULTS, ids=str)
 def test_a_result_that_no_mark_names_stays_as_it_was(wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert outcome.difference.startswith(("the reader gets 450,", "the reader gets datetime.date("))
     assert outcome.warnings == ()
@@ -198,7 +197,7 @@ def test_a_result_that_no_mark_names_stays_as_it_was(wait):
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", UNNOTICED, ids=str)
 def test_a_broadcast_that_hides_its_age_is_misread_without_a_warning(wait):
-    outcome = judge_wait(wait, TODAY)
+    outcome = judge_wait(wait)
 
     assert hides_its_age(wait)
     assert outcome.difference

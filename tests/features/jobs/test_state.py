@@ -106,6 +106,20 @@ def test_the_upgrade_moves_a_run_with_once_into_a_plan(once) -> None:
 
 
 @pytest.mark.slow
+def test_a_run_with_once_that_a_later_attempt_has_finished_stays_done(monkeypatch) -> None:
+    monkeypatch.setattr(ClusterState, "version", ONCE_IN_PLANS_SINCE - 1)
+    cluster = Cluster()
+    cluster.begin(0)  # it is interrupted
+    cluster.upgrade()
+    assert cluster.attempt(0).answer == "begun"
+    cluster.end(0)
+    monkeypatch.undo()
+    cluster.members.deploy(Empty)
+    cluster.upgrade()
+    assert cluster.attempt(0).answer == "done"
+
+
+@pytest.mark.slow
 def test_a_member_whose_copy_is_behind_cannot_repeat_a_run_by_the_earlier_rules() -> None:
     cluster = Cluster()
     cluster.upgrade()

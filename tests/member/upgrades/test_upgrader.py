@@ -5,6 +5,7 @@ The earlier members are today's code with a lower version. `tests/archives` has 
 
 import asyncio
 from contextlib import asynccontextmanager, closing, contextmanager
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,11 +16,15 @@ from rafthttp import ReplicaFailedError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.monitoring import own_report
 from rafthttp.member.releases.hold_file import store_hold
+from rafthttp.member.upgrades import peers
 from rafthttp.member.upgrades.peers import Peer, _Release
+from rafthttp.member.upgrades.upgrader import Upgrader
 from rafthttp.raft.runtime.log.stored_state import HARD_STATE
 from rafthttp.raft.storage.sqlite import SqliteStore
+from rafthttp.raft.types import Configuration, Server, Suffrage
 from rafthttp.state.builtin.versions import OLDEST_SERVED
 from rafthttp.state.replica import active_rules
+from rafthttp.version import VERSION
 
 STEPS = "take a backup, stop all members, upgrade the members and clients, and start them"
 
@@ -133,6 +138,54 @@ async def test_a_member_stops_if_earlier_ones_start_after_it(tmp_path, caplog):
         assert active_version(nodes.running[0]) == OLDEST_SERVED - 1
 
 
+@pytest.mark.slow
+async def test_a_starting_member_accepts_no_stream_while_it_asks_the_others(tmp_path, monkeypatch):
+    async with stopped_members(tmp_path) as nodes:
+        asked = []
+
+        async def ask_peers(*_):
+            asked.append(transports[0]._acceptor.refuses_all)
+            return {}
+
+        transports = []
+        refuse_at_start = peers.refuse_at_start
+        monkeypatch.setattr(peers, "ask_peers", ask_peers)
+        monkeypatch.setattr(
+            "rafthttp.member.assembly.refuse_at_start",
+            lambda *given: transports.append(given[-1]) or refuse_at_start(*given),
+        )
+        await nodes.start(0)
+        assert asked == [True]
+        assert not transports[0]._acceptor.refuses_all
+
+
+OWN = Peer(VERSION, _Release(digest=b"own".hex()))
+OTHER = Peer(VERSION, _Release(digest=b"other".hex()))
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_format_1", "obstacle"),
+    [
+        ({}, False, "no majority"),
+        ({"n2": Peer("0.12.0")}, False, "no majority"),
+        ({"learner": OWN}, False, "no majority"),
+        ({"n2": OTHER}, False, None),  # the application's release is not activated
+        ({"n2": OWN}, True, None),
+        ({"n2": OWN, "n3": OTHER}, True, "n3 runs another program"),
+    ],
+)
+def test_the_leader_needs_an_upgraded_majority_and_in_format_1_one_program(
+    answers, is_format_1, obstacle
+):
+    servers = [Server(name, f"{name}:1") for name in ("n1", "n2", "n3")]
+    servers.append(Server("learner", "learner:1", Suffrage.NONVOTER))
+    latest = SimpleNamespace(configuration=Configuration(tuple(servers)))
+    raft = SimpleNamespace(id="n1", get_configuration=lambda: latest)
+    fsm = SimpleNamespace(digest=b"own", rules=SimpleNamespace(is_format_1=is_format_1))
+    found = Upgrader(raft, None, None, fsm)._find_obstacle(answers)
+    assert found.startswith(obstacle) if obstacle else found is None
+
+
 class IdleUpgrader:
     def __init__(self, *_):
         self.run = asyncio.Event().wait
@@ -156,10 +209,7 @@ async def test_a_server_without_data_waits_instead_of_joining_earlier_members(tm
         (Peer("unknown"), "raft-http 0.3 or earlier"),
         (Peer("0.9.0", _Release()), "raft-http 0.9.0"),  # as text, it would sort behind 0.12
         (Peer("0.12.0", _Release()), None),
-        (
-            Peer("0.12.1", _Release(is_waiting=True)),
-            "raft-http 0.12.1 with an upgrade that is not active",
-        ),
+        (Peer("0.12.1", is_outdated=True), "raft-http 0.12.1 with an unfinished upgrade"),
         (Peer("0.13.0", _Release(is_waiting=True)), None),
         (Peer("1.0.0rc1"), None),
         (Peer(), None),  # a member in Go

@@ -14,8 +14,10 @@ from typing import Final
 
 import msgspec
 
+from rafthttp.features.locks.requests import CanRenewFor
 from rafthttp.http.layer import Layer
 from rafthttp.member.copies.reports import ANSWER_SECONDS
+from rafthttp.member.forwarding.format import ForwardFormatError, decode_answers
 from rafthttp.member.membership.formation import Introduction, Stage
 from rafthttp.member.monitoring.poll import REPORT
 from rafthttp.raft.errors import ForwardError, ReplicaFailedError
@@ -35,10 +37,15 @@ class _Release(msgspec.Struct):
 
 
 class Peer(msgspec.Struct):
-    """The fields of a `ServerReport` that count here. A member in Go has none of them."""
+    """The fields of a `ServerReport` that count here. A member in Go has none of them.
+
+    `is_outdated` is no such field. It says that the member runs the previous raft-http, and has not
+    shown that the version of `ClusterState` of that release is active.
+    """
 
     version: str = ""
     release: _Release | None = None
+    is_outdated: bool = False
 
     @property
     def number(self) -> tuple[int, ...]:
@@ -57,9 +64,7 @@ class Peer(msgspec.Struct):
         if self.number < PREVIOUS_RELEASE:
             # Up to 0.3, all releases call themselves 0.1.0, or have no number without metadata.
             return f"raft-http {self.version if self.number > (0, 1) else '0.3 or earlier'}"
-        if self.release is not None and self.release.is_waiting:
-            return f"raft-http {self.version} with an upgrade that is not active"
-        return None
+        return f"raft-http {self.version} with an unfinished upgrade" if self.is_outdated else None
 
 
 class _Answer(msgspec.Struct):
@@ -75,9 +80,25 @@ async def ask_peer(layer: Layer, address: ServerAddress) -> Peer | None:
     if response.status >= 500:
         return None
     try:
-        return msgspec.convert(json.loads(response.body), _Answer).report
+        peer = msgspec.convert(json.loads(response.body), _Answer).report
     except (ValueError, msgspec.MsgspecError):  # it does not know the operation
         return Peer()
+    if peer.number == PREVIOUS_RELEASE and peer.release is not None and peer.release.is_waiting:
+        peer.is_outdated = not await _has_version_18(layer, address)
+    return peer
+
+
+async def _has_version_18(layer: Layer, address: ServerAddress) -> bool:
+    """Ask a member of 0.12, whose report does not say whether it or the application waits.
+
+    It answers a client's `CanRenewFor` with true exactly if version 18 is active.
+    """
+    body = msgspec.msgpack.encode((ANSWER_SECONDS / 2, CanRenewFor()))
+    try:
+        response = await layer.forward(address, "call", body, ANSWER_SECONDS)
+        return response.status == 200 and decode_answers(response.body, 1) == [True]
+    except (ForwardError, ForwardFormatError):
+        return False
 
 
 async def ask_peers(

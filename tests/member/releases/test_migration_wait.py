@@ -110,14 +110,14 @@ async def test_a_worker_with_the_faulty_migration_is_reported(monkeypatch):
         node = await host.start(Node(Corrected))
         agreement = node._runner.parts().agreement
         await (await host.add(Corrected)).call(Guests.add, "Cher")
-        ready_digest = agreement.offer.digest
+        ready_digest = agreement.hold.offer()
         assert not agreement.hold.report().has_other_workers
         faulty = await host.add(Faulty)
         await faulty.read()
         assert agreement.hold.report().has_other_workers
-        assert agreement.offer.digest != ready_digest
+        assert agreement.hold.offer() != ready_digest
         await faulty.link.close()
-        await until(lambda: agreement.offer.digest == ready_digest)
+        await until(lambda: agreement.hold.offer() == ready_digest)
 
 
 @pytest.mark.slow

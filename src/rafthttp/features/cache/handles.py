@@ -33,7 +33,7 @@ class Cache:
 
     Raises:
         RaftError: its `outcome` says whether a change may still be applied.
-        VersionError: not all members have a release with the cache. Nothing was done.
+        VersionError: the cluster has no active program yet. Nothing was done.
         EntryTooLargeError: a value or a call is too large. Nothing was done.
         OverloadedError: a write would make the 1,001st namespace with keys. Nothing was done.
         ConfigError: a key is too long. Nothing was done.

@@ -27,7 +27,7 @@ REQUESTS_SINCE: Final = 15
 ONCE_IN_PLANS_SINCE: Final = 19
 """From this version on, `Plan.once` also has the runs of `once=True` that `Runs.begin` recorded."""
 
-_EARLIER_RUNS_MAX: Final = 16
+EARLIER_RUNS_MAX: Final = 16
 """Two runs for each of eight members, if no two of them agree on the date."""
 
 Begun = Literal["begun", "done", "not holder", "clock"]
@@ -148,31 +148,9 @@ class Runs(Locks):
     @since(FORMAT_1_SINCE)
     @command
     def begin(self, job: str, fence: int, due: int, *, again: bool) -> Begun:
-        """Begin a run of a job, for the holder of the job's lock.
-
-        Args:
-            job: name of the job. Its lock has the same name.
-            fence: of the claim that holds the lock.
-            due: as for `Run`.
-            again: whether to begin a run that began before and did not end.
-        """
-        # A job with a plan follows the newer rules, and the caller's copy is behind.
-        if not self.is_held(job, fence) or job in self.plans:
-            return "not holder"
-        now = self.entry.time.timestamp()
-        if due > (now + CLOCK_SECONDS_MAX) * 1000:
-            return "clock"
-        if not self.may_begin(job, due, now, again=again):
-            return "done"
-        # A new schedule begins after the last run that would have been due, not with it.
-        last = self.runs.get(job)
-        is_new = due > 0 and last is None
-        if last is None:
-            self.runs[job] = Run(due, is_done=is_new)
-        elif last.due != due:
-            earlier = (last.due, *last.earlier)[:_EARLIER_RUNS_MAX]
-            self.runs[job] = Run(due, is_done=False, earlier=earlier)
-        return "done" if is_new else "begun"
+        """Replay the beginning of a run by the rules of version 1."""
+        answer: Begun = load_legacy("jobs").begin(self, job, fence, due, again=again)
+        return answer
 
     @since(FORMAT_1_SINCE)
     @command
@@ -216,13 +194,13 @@ class Runs(Locks):
         soon shows the drain.
 
         Args:
-            job: as for `begin`.
-            fence: as for `begin`.
+            job: name of the job. Its lock has the same name.
+            fence: of the claim that holds the lock.
             due: as for `Run`; None for a job that runs all the time.
             schedule: as for `Plan`.
             zone: as for `Attempt`.
-            again: as for `begin`. A run that begins without it is never begun again, whatever a
-                later release asks for.
+            again: whether to begin a run that began before and did not end. A run that begins
+                without it is never begun again, whatever a later release asks for.
             has_paused: whether the holder has waited as long as an earlier answer said.
         """
         if not self.is_held(job, fence) or self.claims[fence].is_revoked or self.is_draining():
@@ -243,7 +221,7 @@ class Runs(Locks):
         elif run is not None and run.due == due:
             zone = last.zone if last is not None and last.due == due else zone
         elif due is not None:
-            earlier = () if run is None else (run.due, *run.earlier)[:_EARLIER_RUNS_MAX]
+            earlier = () if run is None else (run.due, *run.earlier)[:EARLIER_RUNS_MAX]
             self.runs[job] = Run(due, is_done=not again, earlier=earlier)
         if due is None and last is not None and last.is_steady(now / 1000):
             last = None
@@ -320,9 +298,9 @@ class Runs(Locks):
         """Return whether a run was not begun yet, or may begin `again` because it did not end.
 
         Args:
-            job: as for `begin`.
-            due: as for `begin`.
-            again: as for `begin`.
+            job: as for `begin_attempt`.
+            due: as for `Run`.
+            again: as for `begin_attempt`.
             now: seconds since 1970. A run that is recorded for a time far in the future comes from
                 a clock that was wrong, and must not prevent all runs until then.
         """

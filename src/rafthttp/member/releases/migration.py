@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from rafthttp.member.copies.polling import Poll
 from rafthttp.member.releases.activation import Activator
 from rafthttp.member.releases.held_reads import HeldReads
-from rafthttp.member.releases.hold import TRIAL_HAS_FAILED, Wait
+from rafthttp.member.releases.hold import Wait
 from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.trial_outcome import TrialOutcome
 from rafthttp.member.releases.trials import Trials
@@ -415,7 +415,7 @@ def _check_outcomes(outcomes: Mapping[str, TrialOutcome], options: MigrationOpti
 
 def _failure(faults: list[str], details: list[str], where: str = "") -> NotMigratedError:
     return _FailedTrialError(
-        f"{TRIAL_HAS_FAILED}{where}: {list_faults(faults)}. You can still roll back",
+        f"its trial has failed{where}: {list_faults(faults)}. You can still roll back",
         "; ".join(details),
     )
 

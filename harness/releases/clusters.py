@@ -8,8 +8,6 @@ knows exactly what each copy must have, whichever member stops or leads meanwhil
 from __future__ import annotations
 
 import asyncio
-import gzip
-import io
 import itertools
 import time
 from abc import ABC, abstractmethod
@@ -48,9 +46,6 @@ HAS_NEW_RULES: Final = ClusterState.version > OLDEST_SERVED
 
 _COMPARISON_SECONDS: Final = 3.0
 """A leader compares the copies once a second, at the entry that was its last a second before."""
-
-_SNAPSHOT_MAGIC: Final = b"\xf7RHSTA"
-"""The number of the format follows it."""
 
 _T = TypeVar("_T")
 
@@ -221,14 +216,6 @@ class Cluster(ABC):
             f"{member} takes a snapshot",
         )
 
-    def repair(self, member: str, source: str) -> None:
-        """Give a member the state of another."""
-        name = self.id(source)
-        wait_until(
-            lambda: administer(self._secret, lambda one: one.repair(member, name, TIMEOUT_SECONDS)),
-            f"{member} is repaired",
-        )
-
     def is_healthy(self) -> bool:
         """Return whether the dashboard shows all members as healthy."""
         return self.request("GET", "/servers", *self.members).json()["healthy"] is True
@@ -323,10 +310,6 @@ class Cluster(ABC):
         assert len(reports) == earlier, reports
         wait_until(self.is_healthy, "all members are healthy")
 
-    def wait_for_format_2(self) -> None:
-        """Wait until all members write format 2, which they do once all run today's code."""
-        wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
-
     def is_upgraded(self) -> bool:
         """Return whether today's rules have replaced those of the previous release."""
         return bool(self.log_lines(UPGRADED))
@@ -335,21 +318,6 @@ class Cluster(ABC):
         """Wait until today's rules are active, unless the previous release has the same ones."""
         if HAS_NEW_RULES:
             wait_until(self.is_upgraded, "the activation of today's rules")
-
-    def formats(self) -> set[int]:
-        """Return the formats in which the members write a backup now."""
-        return set(map(self._format, self.members))
-
-    def _format(self, member: str) -> int:
-        def backup() -> bytes | None:
-            file = io.BytesIO()
-            done = administer(self._secret, lambda one: one.backup(member, file, TIMEOUT_SECONDS))
-            return file.getvalue() if done else None
-
-        return format_of(wait_until(backup, f"{member} writes a backup"))
-
-    def _writes_format_2(self, member: str) -> bool:
-        return self._format(member) >= 2
 
     @abstractmethod
     def read(self, member: str) -> Any:
@@ -404,9 +372,6 @@ class TypedCluster(Cluster):
         """Return a description of each field, with the classes of all values."""
         return self.ask(member, "read")
 
-    def _writes_format_2(self, member: str) -> bool:
-        return self.ask(member, "keeps_offsets") is True
-
     def _program(self, member: str) -> list[str]:
         return [self.module]
 
@@ -446,11 +411,6 @@ class KeyValueCluster(Cluster):
         count = len(self.acknowledged)
         kept = (number for number in range(count) if number % 3 != 1 or number == count - 1)
         assert state == {f"größe/{number}": _value(number) for number in kept}
-
-
-def format_of(backup: bytes) -> int:
-    """Return the format of the snapshot in a backup."""
-    return gzip.decompress(backup).partition(_SNAPSHOT_MAGIC)[2][0]
 
 
 def _value(number: int) -> bytes:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Annotated
 
-from serving import Probe, serve
+from serving import serve
 
-from rafthttp import Node, Removed, Renamed, Was, command, migration
+from rafthttp import Node, Removed, Renamed, StateMachine, Was, command, migration
 
 HAS_EUROS = False
 """Whether this process has version 2."""
@@ -34,7 +34,7 @@ class Invoice:
         fax: str = ""
 
 
-class Billing(Probe):
+class Billing(StateMachine):
     count: int
     numbers: dict[int, int]
     invoices: list[Invoice]

@@ -12,10 +12,10 @@ import time
 from contextlib import suppress
 
 import uvicorn
-from serving import Probe, route, serve
+from serving import route, serve
 from starlette.applications import Starlette
 
-from rafthttp import AsyncClient, Config, Node, RaftError, TimedOutError, command
+from rafthttp import AsyncClient, Config, Node, RaftError, StateMachine, TimedOutError, command
 
 LONG = 60
 """The ttl of locks that must never be lost."""
@@ -28,7 +28,7 @@ journal = os.open("journal", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 tasks = {}
 
 
-class Depot(Probe):
+class Depot(StateMachine):
     count: int
     crates: dict[int, int]
 

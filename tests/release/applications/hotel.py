@@ -10,9 +10,8 @@ from pathlib import Path
 from typing import Annotated
 
 from pydantic import BaseModel
-from serving import Probe
 
-from rafthttp import Client, Removed, Was, command, query
+from rafthttp import Client, Removed, StateMachine, Was, command, query
 
 HAS_CONVERTERS = False
 """Whether this process has version 2."""
@@ -49,7 +48,7 @@ else:
     NOTHING = 0
 
 
-class Hotel(Probe):
+class Hotel(StateMachine):
     version = 2 if HAS_CONVERTERS else 1
     bookings: dict[str, Booking]
     paid: Price = NOTHING

@@ -6,9 +6,9 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Annotated
 
-from serving import Probe, serve
+from serving import serve
 
-from rafthttp import Node, Was, command
+from rafthttp import Node, StateMachine, Was, command
 
 HAS_EUROS = False
 """Whether this is the second release."""
@@ -26,7 +26,7 @@ def to_euros(cents: int) -> Decimal:
 Price = Annotated[Decimal, Was(int, convert=to_euros)] if HAS_EUROS else int
 
 
-class Till(Probe):
+class Till(StateMachine):
     version = oldest = 2 if HAS_EUROS else 1
     prices: dict[int, Price]
     mailed: list[int]

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from decimal import Decimal
 
-from serving import Probe, serve
+from serving import serve
 
-from rafthttp import Config, Node, command
+from rafthttp import Config, Node, StateMachine, command
 
 IS_COURIER = False
 """Whether this process delivers letters."""
@@ -17,7 +17,7 @@ class Letter:
     postage: Decimal = Decimal("1.50")
 
 
-class PostOffice(Probe):
+class PostOffice(StateMachine):
     count: int
     numbers: dict[int, int]
     delivered: list[Letter]

@@ -17,16 +17,7 @@ from starlette.applications import Starlette
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
-from rafthttp import StateMachine, VersionError, command
 from rafthttp.admin import admin_app
-
-
-class Probe(StateMachine):
-    """Shows the format of the log: a command in format 1 gets every time in UTC."""
-
-    @command
-    def show_time(self, time: datetime) -> str:
-        return time.isoformat()
 
 
 def describe(value):
@@ -61,19 +52,8 @@ def serve(node, *actions, without=()):
         fields = vars(await node.read())
         return {name: describe(value) for name, value in fields.items() if name not in without}
 
-    async def differing():
-        health = node.health()
-        return health and list(health.differing)
-
-    async def keeps_offsets():
-        time = "2026-03-01T00:30:00+05:30"
-        try:
-            return await node.call(Probe.show_time, datetime.fromisoformat(time)) == time
-        except VersionError:
-            return False
-
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    routes = [route(one) for one in (read, differing, keeps_offsets, *actions)]
+    routes = [route(one) for one in (read, *actions)]
     app = node.mount(Starlette(routes=routes))
     app.mount("/", admin_app(node))
     host, port = os.environ["RAFTHTTP_ADDRESS"].split(":")

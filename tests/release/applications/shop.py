@@ -8,9 +8,8 @@ from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, Field, field_validator
-from serving import Probe
 
-from rafthttp import command, query
+from rafthttp import StateMachine, command, query
 
 
 class Size(Enum):
@@ -103,7 +102,7 @@ class SoldOutError(Exception):
         self.left = left
 
 
-class Shop(Probe):
+class Shop(StateMachine):
     count: int
     orders: dict[int, Order]
     parcels: dict[int, Parcel]

@@ -1,11 +1,11 @@
 """A member with a small state, which keeps its whole log."""
 
-from serving import Probe, serve
+from serving import serve
 
-from rafthttp import Node, command
+from rafthttp import Node, StateMachine, command
 
 
-class Theatre(Probe):
+class Theatre(StateMachine):
     count: int
     numbers: dict[int, int]
 

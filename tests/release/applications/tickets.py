@@ -7,9 +7,8 @@ import sys
 from typing import Annotated
 
 from pydantic import BaseModel
-from serving import Probe
 
-from rafthttp import Client, Renamed, RequestReusedError, command
+from rafthttp import Client, Renamed, RequestReusedError, StateMachine, command
 
 IS_RENAMED = False
 
@@ -25,7 +24,7 @@ else:
         subject: str
 
 
-class Desk(Probe):
+class Desk(StateMachine):
     count: int
 
     @command

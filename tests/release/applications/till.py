@@ -4,9 +4,9 @@ from decimal import Decimal
 from typing import Annotated
 
 from pydantic import BaseModel
-from serving import Probe, serve
+from serving import serve
 
-from rafthttp import Node, Was, command
+from rafthttp import Node, StateMachine, Was, command
 
 HAS_EUROS = False
 """Whether this is the second release."""
@@ -24,7 +24,7 @@ class Order(BaseModel):
     price: Price
 
 
-class Till(Probe):
+class Till(StateMachine):
     version = oldest = 2 if HAS_EUROS else 1
     orders: dict[int, Order]
     count: int

@@ -16,6 +16,7 @@ from harness.mutants import (
     marks,
     membership,
     mirror,
+    old_rules,
     on_disk,
     refreshes,
     releases,
@@ -56,6 +57,7 @@ MUTANTS: Final = (
             *mirror.BUGS,
             *refreshes.BUGS,
             *marks.FOUND_BY_TESTS,
+            *old_rules.BUGS,
         )
     ),
     *(Mutant(plant.__name__, plant, expected_sick_member=found) for plant, found in verdicts.BUGS),

@@ -58,7 +58,7 @@ def earlier_release():
 
 
 def active_version(node):
-    return node.process.typed.fsm.cluster._active_version
+    return node.process.runner.parts().agreement.hold.report().library_version
 
 
 @asynccontextmanager

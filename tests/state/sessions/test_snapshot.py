@@ -40,7 +40,7 @@ def test_the_table_has_the_documented_layout(image: bytes) -> None:
     once = envelope.once("key", b"payload", b"")
     expected = b"".join(
         (
-            bytes.fromhex("f75248534553 03 ff"),
+            bytes.fromhex("f75248534553 01 ff"),
             (4 * 10**9).to_bytes(8, "big"),
             last,
             (1).to_bytes(8, "big"),
@@ -55,16 +55,9 @@ def test_the_table_has_the_documented_layout(image: bytes) -> None:
             once[32:40],
             (4 * 10**9).to_bytes(8, "big"),
             b"\x01" + len(text).to_bytes(4, "big") + text,
-            bytes(2),
         )
     )
     assert image == expected + zlib.crc32(expected).to_bytes(4, "big") + INNER
-
-
-@pytest.mark.parametrize("version", [1, 2])
-def test_a_table_without_origins_is_restored(image: bytes, restored: Any, version: int) -> None:
-    table = image[:6] + bytes([version]) + image[7 : -len(INNER) - 6]
-    assert restored(table + zlib.crc32(table).to_bytes(4, "big") + INNER).image() == image
 
 
 def test_a_restored_replica_recognises_repetitions(image: bytes, restored: Any) -> None:

@@ -11,19 +11,19 @@ import struct
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.errors import ReplicaFailedError, SessionFormatError
 from rafthttp.raft.fsm import FSMSnapshot
-from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, SUCCESS
+from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, REFUSAL, SUCCESS
 from rafthttp.state.sessions.envelope import MAGIC, VERSION
 from rafthttp.state.sessions.table import KeyedRequest, SessionTable, StoredSession
 
 _WITH_OUTCOMES: Final = 2
 """The version of a table that has answers of the kinds `REFUSAL` or `SUCCESS`."""
 _WITH_ORIGINS: Final = 3
-"""The version of a table in which each key ends with an origin, which may be empty.
-Only this one is written. Up to release 0.12, a table has the lowest version that fits it."""
+"""The version of a table in which each key ends with an origin, which may be empty."""
 _MARK: Final = 0xFF
 _HEAD: Final = struct.Struct(">6sBBQQQQ")
 _SESSION: Final = struct.Struct(">16sQQQ")
@@ -61,12 +61,23 @@ class TableSnapshot:
         ]
         self._keys = list(table.keys.items())
 
+    def _version(self) -> int:
+        """Return the lowest version, because a cluster with a raw `FSM` rolls from any release."""
+        if any(entry.origin for _, entry in self._keys):
+            return _WITH_ORIGINS
+        answers = chain(
+            chain.from_iterable(session[3].values() for session in self._sessions),
+            (entry.answer for _, entry in self._keys),
+        )
+        return _WITH_OUTCOMES if any(answer[0] >= REFUSAL for answer in answers) else VERSION
+
     def persist(self, sink: BinaryIO) -> None:
         """Write the table, then the inner snapshot (`FSMSnapshot`)."""
         if not self._is_pristine:
             out = _TableWriter(sink)
             counts = (len(self._sessions), len(self._keys))
-            out.write(_HEAD.pack(MAGIC, _WITH_ORIGINS, _MARK, *self._times, *counts))
+            version = self._version()
+            out.write(_HEAD.pack(MAGIC, version, _MARK, *self._times, *counts))
             for key, used_ns, lowest, answers, fingerprints in self._sessions:
                 out.write(_SESSION.pack(key, used_ns, lowest, len(answers)))
                 for sequence in sorted(answers):
@@ -74,7 +85,8 @@ class TableSnapshot:
                     out.write(head + _answer(answers[sequence]))
             for key, entry in self._keys:
                 out.write(_KEY.pack(key, entry.fingerprint, entry.at_ns) + _answer(entry.answer))
-                out.write(_ORIGIN_SIZE.pack(len(entry.origin)) + entry.origin)
+                if version == _WITH_ORIGINS:
+                    out.write(_ORIGIN_SIZE.pack(len(entry.origin)) + entry.origin)
             out.finish()
         self._inner.persist(sink)
 

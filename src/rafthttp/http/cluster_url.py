@@ -123,10 +123,7 @@ def _parse_query(query: str) -> dict[str, Any]:
     pairs = [(name.lower(), text) for name, text in parse_qsl(query, keep_blank_values=True)]
     if len({parse_switch(text, name) for name, text in pairs if name == "tls"}) > 1:
         raise ConfigError("the URL has both tls=true and tls=false; keep only one")
-    return {
-        name: parse_switch(text, name) if name in _SWITCHES else text
-        for name, text in pairs
-    }
+    return {name: parse_switch(text, name) if name in _SWITCHES else text for name, text in pairs}
 
 
 def refuse_lost_encryption(options: Mapping[str, Any]) -> None:

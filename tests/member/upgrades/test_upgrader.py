@@ -227,7 +227,26 @@ def test_the_upgrade_leaves_a_pending_release_and_its_values_as_they_are():
     members.members = [members.replayed(NextShop)]
     fsm = members.first.fsm
     assert fsm.rules.is_outdated
-    members.apply(fsm.rules.upgrade())
+    members.apply(fsm.rules.upgrade(has_other_programs=False))
     assert fsm.rules.serves
     assert "notes" not in fsm.rules.of[""].fields
     assert members.first.state.notes == ["tea"]  # only `release activate --force` discards it
+
+
+@pytest.mark.parametrize(
+    ("machine", "has_other_programs", "stays_paused"),
+    [(Shop, False, False), (Shop, True, True), (NextShop, False, True)],
+)
+def test_the_upgrade_ends_a_pause_unless_a_release_is_being_deployed(
+    machine, has_other_programs, stays_paused
+):
+    with earlier_release():
+        members = Members(Shop)
+        members.call(ClusterState.begin_pause)
+    members.members = [members.replayed(machine)]
+    fsm = members.first.fsm
+    members.apply(fsm.rules.upgrade(has_other_programs=has_other_programs))
+    assert fsm.rules.serves
+    assert fsm.is_paused is members.replayed().fsm.is_paused is stays_paused
+    members.activate()
+    assert not fsm.is_paused

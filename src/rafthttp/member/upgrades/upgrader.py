@@ -91,7 +91,11 @@ class Upgrader:
         if raft.state is not State.LEADER:
             return
         if (obstacle := self._find_obstacle(peers)) is None:
-            await raft.apply(plain(fsm.rules.upgrade()), timeout=ANSWER_SECONDS)
+            was_paused = fsm.is_paused
+            entry = fsm.rules.upgrade(has_other_programs=bool(self._list_other_programs(peers)))
+            await raft.apply(plain(entry), timeout=ANSWER_SECONDS)
+            if was_paused and not fsm.is_paused:
+                _log.warning("%s: the upgrade of the data has ended the pause", raft.id)
         elif self._log_limit.allow(cause=obstacle):
             _log.warning("%s: the upgrade of the data waits, because %s", raft.id, obstacle)
 
@@ -101,8 +105,14 @@ class Upgrader:
         upgraded = {self._raft.id} | {name for name, peer in peers.items() if not peer.is_earlier}
         if sum(voter.id in upgraded for voter in configuration.voters) < configuration.quorum_size:
             return "no majority of the voters answers with this raft-http. Upgrade and start them"
-        if self._fsm.rules.is_format_1:  # there, the entry activates the leader's program, too
-            for name, peer in peers.items():
-                if peer.release is not None and peer.release.digest != self._fsm.digest.hex():
-                    return f"{name} runs another program. Start all members with the same one"
+        # In format 1, the entry activates the leader's program, too.
+        if self._fsm.rules.is_format_1 and (others := self._list_other_programs(peers)):
+            return f"{others[0]} runs another program. Start all members with the same one"
         return None
+
+    def _list_other_programs(self, peers: Mapping[ServerID, Peer]) -> list[ServerID]:
+        """Return the members that run another program than this one."""
+        digest = self._fsm.digest.hex()
+        return [
+            name for name, peer in peers.items() if peer.release and peer.release.digest != digest
+        ]

@@ -21,7 +21,7 @@ from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.builtin.versions import BEGIN_PAUSE, END_PAUSE, PREFIX, may_follow
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT, PLAIN, head_of
-from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
+from rafthttp.state.encoding.schema import Schemas, ends_pause, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.legacy_loader import load_legacy
 from rafthttp.state.marks.gaps import warn_of_gaps
@@ -195,7 +195,7 @@ def check_marks(
             if trial_of(schemas) is not None and rules.refusal is not None:
                 break  # this program cannot run the migration, as it does not fit the state before
             rules = ActiveRules(fsm.machines, schemas)
-            pause_index = 0
+            pause_index = 0 if ends_pause(schemas) else pause_index
     if rules.refusal is not None:
         raise misfit_error(_refusal(rules.refusal))
     fit = rules.of[fsm.application._prefix].fit

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from rafthttp.raft.config import Config
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import describe_error
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.lifecycle import restore_and_load

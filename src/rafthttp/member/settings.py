@@ -11,9 +11,9 @@ import asyncio
 import logging
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
@@ -49,6 +49,8 @@ class NodeSettings:
         tls: The members use these files for TLS between them.
         trust: Hosts in these networks count as members without the secret.
         is_https: Whether the address or the list was written with `https://`.
+        has_default_dir: Whether `data_dir` is the default, because the user has named none.
+        find_default_dir: This returns that default for a node that runs alone, or None for memory.
     """
 
     id: ServerID | None = None
@@ -59,6 +61,13 @@ class NodeSettings:
     tls: TLSFiles | None = None
     trust: tuple[str, ...] | None = None
     is_https: bool = False
+    has_default_dir: bool = False
+    find_default_dir: Callable[[], Path | None] = field(default=lambda: None, compare=False)
+
+    @property
+    def named_dir(self) -> Path | None:
+        """The data directory, unless it is the default."""
+        return None if self.has_default_dir else self.data_dir
 
     @classmethod
     def parse(
@@ -131,7 +140,10 @@ class NodeSettings:
             or (TLSFiles() if is_https and loads_tls else None),  # as for a `Client`
             from_environment.trust if self.trust is None else self.trust,
             is_https,
+            self.has_default_dir,
         )
+        if not (merged.data_dir or merged.members) and (default_dir := self.find_default_dir()):
+            merged = replace(merged, data_dir=default_dir, has_default_dir=True)
         return replace(merged, members=parse_members(merged.members or (), merged.address))
 
     def check_complete(self, *, keeps_data: bool, is_typed: bool) -> None:

@@ -29,6 +29,7 @@ from rafthttp.interpreter.generations import generation
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.member import web_server
 from rafthttp.raft.errors import ConfigError
+from rafthttp.support.variables import refuse_misspelt_variables
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -88,6 +89,7 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
         return _node_of_environment(path or "/raft")
     if members:
         return _for_list(split_members(str(members), "RAFTHTTP_MEMBERS"), ())
+    refuse_misspelt_variables()
     raise ConfigError(DURING_START_UP if is_django_starting() else _NO_MEMBERS)
 
 

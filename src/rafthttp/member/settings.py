@@ -29,6 +29,7 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_file_path, unquoted
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.support.variables import refuse_misspelt_variables
 from rafthttp.system import CAN_FLUSH_DIRECTORIES
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -156,8 +157,9 @@ class NodeSettings:
         Raises:
             ConfigError: There are members, but no address or no place for the data; or some are on
                 other machines, and there is no secret that all can have, or this is Windows; or a
-                `StateMachine` is to have members in Go.
+                `StateMachine` is to have members in Go; or a variable is misspelt.
         """
+        refuse_misspelt_variables()
         if is_typed and self.trust:
             raise ConfigError(
                 "trust= and RAFTHTTP_TRUST admit members in Go, which cannot run the commands of a"

@@ -59,6 +59,16 @@ async def test_a_reader_reports_and_finds_the_next_member(monkeypatch):
         await until(lambda: reader.find("n", ["k"]) or reader.count_miss("n"))
 
 
+async def test_a_reader_that_ends_reports_its_last_reads():
+    reports = []
+    async with following(lambda *ends: link.serve(*ends, reports.append)) as (reader, _):
+        reader.count_miss("n")
+        await until(lambda: reports)
+        for _ in range(3):
+            reader.find("n", ["k"])
+    assert [report.tallies["n"] for report in reports] == [Tally(misses=1), Tally(3, 0, 3, 3)]
+
+
 @pytest.mark.parametrize("turns", range(12))
 async def test_a_reader_finds_the_next_member_whenever_the_first_one_ends(turns, monkeypatch):
     """The end comes before the offer, before the first report, or among later reports."""

@@ -18,6 +18,7 @@ from contextlib import ExitStack
 from itertools import islice
 from typing import Final
 
+from rafthttp.features.cache.local.last_report import last_report
 from rafthttp.features.cache.local.reader import REPORT_SECONDS, ReadCounts, TableReader
 from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, READ_KEYS_MAX, SIZE_BYTES
 from rafthttp.features.cache.records import NAMESPACES_MAX
@@ -99,10 +100,8 @@ async def follow(reader: TableReader, connect: Callable[[], Awaitable[socket.soc
             began_ns = boot_ns()
             with await connect() as sock:
                 reader.memory = await _receive_table(sock, began_ns)
-                async with asyncio.TaskGroup() as group:
-                    reporting = group.create_task(_send_reports(reader, sock))
-                    await asyncio.get_running_loop().sock_recv(sock, 1)  # the member has ended
-                    reporting.cancel()
+                with last_report(reader, sock):
+                    await _report_until_member_ends(reader, sock)
         except* (OSError, ConfigError) as errors:
             cause = str(errors.exceptions[0])
             if cause != logged_cause:
@@ -131,6 +130,13 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
         if not began_ns <= clock_ns <= boot_ns():
             raise ConnectionError("the member has another clock, as in another time namespace")
         return mmap.mmap(descriptors[0], SIZE_BYTES, access=mmap.ACCESS_READ)
+
+
+async def _report_until_member_ends(reader: TableReader, sock: socket.socket) -> None:
+    async with asyncio.TaskGroup() as group:
+        reporting = group.create_task(_send_reports(reader, sock))
+        await asyncio.get_running_loop().sock_recv(sock, 1)  # the member has ended
+        reporting.cancel()
 
 
 async def _send_reports(reader: TableReader, sock: socket.socket) -> None:

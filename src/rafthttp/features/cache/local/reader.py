@@ -144,17 +144,21 @@ class TableReader:
         self._lacking_keys += len(fetch.keys)
         return True
 
+    def take_tallies(self) -> dict[str, Tally]:
+        """Return only the counts since the last report, and begin anew. Any thread may call."""
+        tallies, self._tallies = self._tallies, {}
+        return tallies.copy()  # another thread may still add to them
+
     def take_report(self) -> ReadCounts:
         """Return the reads since the last report, and begin to count anew."""
         self.is_used.clear()
         self._is_urgent.clear()
-        tallies = self._tallies
-        self._tallies = {}
+        tallies = self.take_tallies()
         read_keys = self._read_keys
         self._read_keys = defaultdict(dict)
         # Copy them all, because another thread may still add to them.
         sample = {name: self._choose(list(keys)) for name, keys in read_keys.copy().items()}
-        report = ReadCounts(tallies.copy(), self._lacking.copy(), sample)
+        report = ReadCounts(tallies, self._lacking.copy(), sample)
         self._lacking = []
         self._lacking_keys = 0
         return report

@@ -5,58 +5,28 @@ The pictures go to the test's directory. `make pictures` puts them into docs/ima
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from msgspec.structs import asdict
-from playwright.sync_api import Locator, Page, expect, sync_playwright
+from playwright.sync_api import Locator, Page, expect
 
 from harness.chaos.faulty_server import ServerFaults, command_with_faults, write_faults
 from harness.pages import Terminal, block
+from harness.servers.browser import PICTURES, TOKEN, find_cut_texts, open_page
 from harness.servers.load import writing
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
-from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.features.cache.report import local_reads_of
 from rafthttp.raft.core.lease_holders import LeaseRefusal
 from rafthttp.version import VERSION
 
-TOKEN = "a-token-for-the-dashboard"
-PICTURES = os.environ.get("RAFTHTTP_PICTURES")
 HEALTHY = "All members are healthy"
 
-
-@pytest.fixture
-def page() -> Iterator[Page]:
-    """A page that knows the password. It must have no errors, and ask only one server."""
-    chromium = shutil.which("chromium") or shutil.which("google-chrome")
-    if chromium is None:
-        pytest.skip("chromium is not installed")
-    expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(
-            executable_path=chromium,
-            args=["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
-        )
-        page = browser.new_page(
-            viewport={"width": 1200, "height": 600},
-            device_scale_factor=2 if PICTURES else 1,
-            http_credentials={"username": "anybody", "password": TOKEN},
-        )
-        errors: list[str] = []
-        hosts: set[str] = set()
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.on("console", lambda message: errors.append(message.text))
-        page.on("request", lambda request: hosts.add(request.url.split("/")[2]))
-        yield page
-        browser.close()
-    assert [error for error in errors if "net::ERR_" not in error] == []
-    assert len(hosts) == 1
+page = pytest.fixture(open_page)
 
 
 class ClocksApart(ServeCluster):
@@ -102,7 +72,7 @@ def take_pictures(page: Page, directory: Path) -> None:
     for width in (320, 390, 700, 1000, 1200):
         page.set_viewport_size({"width": width, "height": 600})
         assert page.evaluate("document.documentElement.scrollWidth") == width
-        assert page.locator(".card").first.evaluate("card => card.scrollWidth <= card.clientWidth")
+        assert find_cut_texts(page) == []
         if width == 390:
             page.screenshot(path=directory / "dashboard-phone.png", full_page=True)
 
@@ -113,8 +83,10 @@ def test_the_page_follows_a_cluster_through_failures(
     first = servers.leader()
     asked, other = (node for node in servers.nodes if node is not first)
     headline, detail, changes = page.locator("h1"), page.locator("#detail"), page.locator("li")
+    only_clocks = re.compile(r"^Check the clock of \w+, \w+, \w+$")
     page.goto(asked.url)
-    expect(headline).to_have_text(HEALTHY)
+    expect(headline).to_have_text(only_clocks)
+    expect(detail).to_contain_text(HEALTHY)
     expect(detail).to_contain_text("3 of 3 voters healthy; 1 may fail")
     expect(row(page, first).locator(".role")).to_have_text("leader")
     expect(row(page, other)).to_contain_text("safe to restart")
@@ -125,7 +97,7 @@ def test_the_page_follows_a_cluster_through_failures(
         expect(page.locator("#flush b")).to_contain_text("ms")
 
         first.kill()
-        expect(headline).to_have_text(f"{first.id} is not healthy")
+        expect(headline).to_have_text(re.compile(f"^{first.id} is not healthy"))
         expect(row(page, first)).to_contain_text("cannot reach it: connection refused")
         # A busy machine may have caused a further election since.
         expect(changes).to_contain_text([f"Elected because its leader {first.id} "])
@@ -135,7 +107,7 @@ def test_the_page_follows_a_cluster_through_failures(
         page.screenshot(path=tmp_path / "leader-lost.png", full_page=True)
 
         servers.start(first)
-        expect(headline).to_have_text(HEALTHY)
+        expect(headline).to_have_text(only_clocks)
         take_pictures(page, tmp_path)
     behind, faults = (
         row(page, first).locator('[data-label="Behind"]'),
@@ -152,7 +124,7 @@ def test_the_page_follows_a_cluster_through_failures(
     page.screenshot(path=tmp_path / "behind.png", full_page=True)
     write_faults(faults, ServerFaults(clock_offset_seconds=3600))
     expect(behind).to_have_text("0")
-    expect(headline).to_have_text(HEALTHY)
+    expect(headline).to_have_text(only_clocks)
 
     overview = servers.http.get(f"{asked.url}/servers").json()
     assert all(0 < overview["time"] - one["since"] < 600 for one in overview["leaders"])
@@ -167,14 +139,12 @@ def test_the_page_follows_a_cluster_through_failures(
 
     assert asked.terminate() < 2, "an open page does not hold up a stop"
     expect(headline).to_have_text(f"No report from {asked.id}")
-    expect(detail.get_by_role("link", name=first.id)).to_have_attribute(
-        "href", f"//{first.address}/"
-    )
+    expect(page.get_by_role("link")).to_have_count(0)  # no other member answers either
     page.screenshot(path=tmp_path / "offline.png", full_page=True)
 
     first.send(signal.SIGCONT)
     servers.start(asked)
-    expect(headline).to_have_text(f"{other.id} is not healthy")
+    expect(headline).to_have_text(re.compile(f"^{other.id} is not healthy"))
     # Both servers were restarted since the first election.
     expect(changes.last).to_contain_text("Elected because no leader was known")
 
@@ -255,6 +225,8 @@ def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_
         page.goto(f"http://127.0.0.1:{port}/cluster")
         expect(page.locator("#members")).to_contain_text("ValueError: <img src=x onerror=alert(1)>")
         expect(page.locator("#members")).to_contain_text(VERSION)
+        expect(page.locator("h1")).to_contain_text("A snapshot has failed on")
+        expect(page.locator("#members tr")).to_have_class("warning")
         expect(page.locator("img")).to_have_count(0)
         page.screenshot(path=tmp_path / "alone.png", full_page=True)
         metrics = page.get_by_role("link", name="Metrics").evaluate("link => link.href")
@@ -299,6 +271,7 @@ def test_the_page_shows_the_release_and_where_its_trial_has_failed(
         expect(page.get_by_text("in brackets a checksum")).to_be_visible()
         page.screenshot(path=tmp_path / "release.png", full_page=True)
         expect(page.locator("body")).to_contain_text("ValueError in to_decimal (app.py, line 10)")
+        expect(page.locator("h1")).to_contain_text("The new release has failed its trial")
         expect(page.locator("body")).not_to_contain_text("customer's name")
 
 
@@ -358,8 +331,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
         page.emulate_media(color_scheme=scheme)
         page.screenshot(path=directory / f"{name}-{width}.png", full_page=True)
         assert page.evaluate("document.documentElement.scrollWidth") == width
-        for card in ("#jobs", "#locks", "#cache", "#local-reads", "#queues"):
-            assert page.locator(card).evaluate("card => card.scrollWidth <= card.clientWidth")
+        assert find_cut_texts(page) == []
 
 
 def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_path: Path) -> None:
@@ -383,6 +355,7 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(jobs.first).to_contain_text(re.compile("fetch_rates.* in a row.*the bank does not"))
         expect(jobs.first.locator('[data-label="Last run"]')).to_contain_text(" ago")
         expect(page.locator("#jobs h2")).to_contain_text("3 declared, 1 failing")
+        expect(page).to_have_title("✗ Job fetch_rates is failing \N{EN DASH} raft-http")
         expect(page.locator("#locks")).to_be_hidden()
         expect(page.locator("#stale")).to_be_hidden()
 
@@ -438,10 +411,6 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(page.locator("#queues")).to_contain_text("nearly full of delayed messages")
         assert_fits(page, tmp_path, "delayed")
         expect(page.locator("img")).to_have_count(0)
-
-        expect(page.locator("body")).to_have_class("good")
-        overview["paused_since"] = overview["time"]
-        expect(page.locator("body")).to_have_class("warning")
 
 
 LOCAL_READS = """

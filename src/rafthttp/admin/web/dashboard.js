@@ -1,8 +1,11 @@
-// Shows the answer of `GET servers`, once a second. The server judges; this file only draws.
+// Shows the answer of `GET servers`, once a second. The server judges the members, and each card its rows.
 // Text enters the page as text, never as HTML. All times are by the server's clock.
 
 const REFRESH_MS = 1000;
 const TIMEOUT_MS = 4000;
+const REPEATED_MS_MAX = 10000; // a proxy may cache a report for a moment
+const HEADLINE_NAME_LENGTH_MAX = 40;
+const ERROR_LENGTH_MAX = 240;
 const POINTS_MAX = 120;
 const TIMELINE_SECONDS_MAX = 3600;
 const NONE = "–";
@@ -27,6 +30,11 @@ const cell = (label, ...texts) => html("td", { "data-label": label }, ...lines(.
 function visible(text) {
   const escape = (char) => ({ "\n": "\\n", "\t": "\\t" })[char] ?? `\\u{${char.codePointAt(0).toString(16)}}`;
   return text?.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
+}
+
+function shortened(text, lengthMax) {
+  const chars = [...text];
+  return chars.length > lengthMax ? `${chars.slice(0, lengthMax - 1).join("")}…` : text;
 }
 
 // Changes only what differs, so that selected text stays selected and screen readers stay quiet.
@@ -65,11 +73,32 @@ const utc = (seconds) => `${new Date(seconds * 1000).toISOString().slice(0, 19).
 
 const toneOf = ({ healthy }) => (healthy == null ? "unknown" : healthy ? "good" : "bad");
 
-function showHeadline(tone, headline, detail) {
+const TONES = ["offline", "bad", "warning", "unknown", "good"]; // the worst first
+
+// Each sentence has a `tone` and a `text`, and may link to a `card`.
+function showHeadline(sentences, detail) {
+  const tone = TONES.find((candidate) => sentences.some(({ tone }) => tone === candidate));
+  const part = ({ tone, text, card }) => (card ? html("a", { class: tone, href: `#${card}` }, text) : text);
   document.body.className = tone;
-  document.title = `${tone === "good" ? "✓" : "✗"} ${headline} – raft-http`;
-  show("h1", headline);
+  show("h1", ...sentences.flatMap((sentence, at) => [at && ". ", part(sentence)]));
   show("#detail", detail);
+  document.title = `${{ good: "✓", unknown: "?" }[tone] ?? "✗"} ${find("h1").textContent} – raft-http`;
+}
+
+// Only a page without any trouble is green. Healthy members then yield the headline to the trouble.
+function showVerdict(overview, cardTroubles) {
+  const { healthy, leader, servers, detail, paused_since, draining_since, warnings = [] } = overview;
+  const isGood = healthy === true && paused_since == null && draining_since == null;
+  const isKnown = servers.every((server) => server.healthy != null);
+  const members = {
+    tone: isGood ? (isKnown ? "good" : "unknown") : leader ? "warning" : "bad",
+    // `rafthttp status` prints the same headline, and keeps the wording that scripts may look for.
+    text: overview.headline.replace("All servers are", "All members are"),
+  };
+  const troubles = [...cardTroubles, ...warnings.map((text) => ({ tone: "warning", text }))];
+  if (isGood && overview.stale_warning) troubles.push({ tone: "warning", text: `${overview.asked} may be out of date` });
+  if (members.tone === "good" && troubles.length) showHeadline(troubles, `${members.text}. ${detail}`);
+  else showHeadline([members, ...troubles], detail);
 }
 
 function showCluster({ servers, leader }) {
@@ -85,8 +114,6 @@ function showCluster({ servers, leader }) {
   show("#cluster", ...places.map(line), ...places.map(circle));
 }
 
-const loads = []; // the leader's last reports, with nothing for a second without a leader
-
 function showFigure(selector, value, remark, values, peaks = []) {
   const top = Math.max(...values, ...peaks) || 1;
   const x = (at) => (100 * at) / (values.length - 1);
@@ -101,10 +128,14 @@ function showFigure(selector, value, remark, values, peaks = []) {
   );
 }
 
-function showLoad({ servers, leader }) {
+// Returns the leader's last reports, with nothing for a second without a leader.
+function withLoad(loads, { servers, leader }) {
   const report = servers.find(({ id, answers }) => id === leader && answers)?.report;
-  if (!loads.length) loads.push(report); // a line needs two points
-  if (loads.push(report) > POINTS_MAX) loads.shift();
+  return [...(loads ?? [report]), report].slice(-POINTS_MAX); // a line needs two points
+}
+
+function showLoad(loads) {
+  const report = loads.at(-1);
   const rates = loads.map((load) => load?.commits_per_second ?? 0);
   showFigure("#rate", report ? rounded(rates.at(-1)) : NONE, "per second", rates);
   for (const [selector, name] of [["#commit", "commit_time"], ["#flush", "store_logs"]]) {
@@ -121,10 +152,11 @@ function memberRow(server, leader) {
   const role = id === leader ? "leader" : answers ? report.state : "unknown";
   const health = { good: "Healthy", bad: server.can_serve ? "Ready, but not healthy" : "Not healthy", unknown: "Not known" }[tone];
   const advice = server.may_stop ? "safe to restart" : "needed for the quorum";
+  const hasFault = tone === "good" && (report?.snapshot_error || report?.link_remark);
   const snapshot = report?.snapshot_index ? `snapshot ${count(report.snapshot_index)}` : "no snapshot";
   return html(
     "tr",
-    { class: answers ? tone : `${tone} outdated`, "data-id": id },
+    { class: hasFault ? "warning" : answers ? tone : `${tone} outdated`, "data-id": id },
     html("th", { scope: "row" }, ...lines(id, server.address !== id && server.address)),
     html(
       "td",
@@ -149,25 +181,40 @@ const cards = [];
 //   row(item, now, summary): returns the row of one item.
 //   totals(summary): returns how many items there are in all, and then texts for the heading.
 //   summaryOf(overview): returns the summary for a further card of a feature, which has another name.
-function addCard({ name, title, layout, columns, row, totals, summaryOf }) {
+//   trouble(summary): returns the `tone` and `text` for the headline, if the card shows any trouble.
+function addCard({ name, title, layout, columns, row, totals, summaryOf, trouble }) {
   const head = html("thead", {}, html("tr", {}, ...columns.map((column) => html("th", {}, column))));
   const parts = [html("h2", {}, `${title} `, html("small")), html("table", {}, head, html("tbody"))];
   find("#cards").append(html("section", { id: name, class: `card ${layout}`, hidden: "" }, ...parts));
-  cards.push({ name, row, totals, summaryOf });
+  cards.push({ name, row, totals, summaryOf, trouble });
 }
 
-// Shows the rows of each card with its totals, or hides the card if it has no rows.
+// Returns the first of the `kinds` of trouble that any item has, with a text such as "Job a is failing".
+// A kind has a `tone`, a test `applies(item)`, and the text's end for `one` item and for `many`.
+function findTrouble(noun, kinds, items) {
+  const kind = kinds.find(({ applies }) => items.some(applies));
+  if (!kind) return undefined;
+  const names = items.filter(kind.applies).map(({ name }) => shortened(visible(name), HEADLINE_NAME_LENGTH_MAX));
+  const subject = names.length > 2 ? `${names[0]}, ${names[1]} and others` : names.join(" and ");
+  return { tone: kind.tone, text: names.length > 1 ? `${noun}s ${subject} ${kind.many}` : `${noun} ${subject} ${kind.one}` };
+}
+
+// Shows the rows of each card with its totals, or hides the card if it has no rows. Returns the troubles.
 function showCards(overview) {
-  for (const { name, row, totals, summaryOf } of cards) {
+  const troubles = [];
+  for (const { name, row, totals, summaryOf, trouble } of cards) {
     const summary = summaryOf?.(overview) ?? overview[name] ?? overview.features?.[name];
     const rows = summary?.listed.map((item) => row(item, overview.time, summary)) ?? [];
     const [total, ...texts] = summary ? totals(summary) : [];
     find(`#${name}`).hidden = !rows.length;
     show(`#${name} h2 small`, texts.join(", "), rows.length < total && `. The first ${rows.length} are shown`);
     show(`#${name} tbody`, ...rows);
+    const found = rows.length && trouble?.(summary);
+    if (found) troubles.push({ ...found, card: name });
   }
   find("#stale").hidden = !(overview.stale_warning && find("#cards > :not([hidden])"));
   show("#stale", overview.stale_warning);
+  return troubles;
 }
 
 function showTimeline({ servers, leaders, time }) {
@@ -199,46 +246,54 @@ function leaderRow({ term, leader, since, until, reason, end_reason }, now) {
   );
 }
 
-function showAll(overview) {
-  const { healthy, leader } = overview;
-  const isGood = healthy && overview.paused_since == null && overview.draining_since == null;
-  // `rafthttp status` prints the same headline, and keeps the wording that scripts may look for.
-  const headline = overview.headline.replace("All servers are", "All members are");
-  showHeadline(isGood ? "good" : leader ? "warning" : "bad", headline, overview.detail);
+function showAll({ overview, loads }) {
   show("#source", `as ${overview.asked} sees it`);
   showCluster(overview);
-  showLoad(overview);
-  show("#members", ...overview.servers.map((server) => memberRow(server, leader)));
+  showLoad(loads);
+  show("#members", ...overview.servers.map((server) => memberRow(server, overview.leader)));
   find("#release").hidden = !overview.servers.some(({ report }) => report?.release?.program);
-  showCards(overview);
+  const troubles = showCards(overview);
   showTimeline(overview);
   show("#leaders", ...overview.leaders.map((change) => leaderRow(change, overview.time)));
+  showVerdict(overview, troubles);
 }
 
 // -- requests
 
+// The page links to no other member. It knows neither where that serves a dashboard, nor whether it still runs.
 function showOffline(last, why) {
-  const detail = html("span", {}, why);
-  if (last) {
-    detail.append(`This page shows the state of ${utc(last.time)}, and keeps trying.`);
-    const others = last.servers.filter(({ id }) => id !== last.asked);
-    others.forEach(({ id, address }, at) => {
-      detail.append(at ? ", " : " Or open ", html("a", { href: `//${address}${location.pathname}` }, id));
-    });
-  }
-  showHeadline("offline", `No report from ${last?.asked ?? "this member"}`, detail);
+  const state = last ? `This page shows the state of ${last.time}, and keeps trying.` : "This page keeps trying.";
+  const text = `No report from ${last?.overview.asked ?? "this member"}`;
+  showHeadline([{ tone: "offline", text }], `${shortened(why, ERROR_LENGTH_MAX)}. ${state}`);
 }
 
+// Returns the body of the answer, or throws an error that says why there is none.
 async function request() {
   // Not relative to the page's URL: `fetch` refuses one with a password in it.
   const url = new URL("servers", location.origin + location.pathname);
+  let response;
   try {
-    const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (response.ok) return { overview: await response.json() };
-    const { error } = await response.json().catch(() => ({}));
-    return { why: `It answers ${response.status}: ${error ?? response.statusText}. ` };
+    response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (response.ok) return await response.text();
   } catch {
-    return { why: "The browser cannot reach it. " };
+    throw new Error("The browser cannot reach it");
+  }
+  const error = (await response.json().catch(() => null))?.error;
+  const cause = typeof error === "string" ? error : response.statusText;
+  throw new Error(`It answers ${response.status}${cause && `: ${cause}`}`);
+}
+
+// Shows a report, and returns what the page keeps of it. After an error, the page has the `last` one again.
+function showReport(body, last) {
+  try {
+    const overview = JSON.parse(body);
+    const since = body === last?.body ? last.since : performance.now();
+    const report = { body, since, overview, time: utc(overview.time), loads: withLoad(last?.loads, overview) };
+    showAll(report);
+    return report;
+  } catch {
+    if (last) showAll(last);
+    throw new Error("Its answer is no report that this page can show. Check any proxy, or reload the page");
   }
 }
 
@@ -246,10 +301,15 @@ async function run() {
   let last;
   for (;;) {
     const next = new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-    const { overview, why } = await request();
-    last = overview ?? last;
-    if (overview) showAll(overview);
-    else showOffline(last, why);
+    try {
+      const body = await request();
+      if (body === last?.body && performance.now() - last.since > REPEATED_MS_MAX) {
+        throw new Error("Its answer no longer changes. Check whether a proxy caches it");
+      }
+      last = showReport(body, last);
+    } catch (error) {
+      showOffline(last, error.message);
+    }
     await next;
   }
 }

@@ -1,12 +1,19 @@
+const JOB_TROUBLES = [
+  { tone: "bad", applies: (job) => job.failures, one: "is failing", many: "are failing" },
+  { tone: "warning", applies: (job) => job.is_overdue, one: "is overdue", many: "are overdue" },
+  { tone: "warning", applies: (job) => job.outcome === "interrupted", one: "was interrupted", many: "were interrupted" },
+];
+
 addCard({
   name: "jobs",
   title: "Jobs",
   layout: "verdicts",
   columns: ["Job", "Outcome", "Runs on", "Last run", "Next run"],
   totals: ({ total, failing, overdue }) => [total, `${count(total)} declared`, `${count(failing)} failing`, `${count(overdue)} overdue`],
+  trouble: ({ listed }) => findTrouble("Job", JOB_TROUBLES, listed),
   row(job, now) {
     const { outcome, failures, is_overdue, last_run, next_run } = job;
-    const tone = failures ? "bad" : is_overdue || outcome === "interrupted" ? "warning" : outcome ? "good" : "unknown";
+    const tone = findTrouble("Job", JOB_TROUBLES, [job])?.tone ?? (outcome ? "good" : "unknown");
     const words = [outcome ?? "no known run", is_overdue && "overdue", failures && `${counted(failures, "failure")} in a row`];
     const relative = (moment) => (moment > now ? `in ${duration(moment - now)}` : `${duration(now - moment)} ago`);
     const time = (label, moment) => (moment == null ? cell(label, NONE) : cell(label, relative(moment), utc(moment)));

@@ -10,6 +10,14 @@ function queueSize({ size_bytes, delayed_bytes, size_bytes_max, revoked_bytes, r
   return [`${size(size_bytes - delayed_bytes)} due`, `and ${size(delayed_bytes)} delayed, of ${size(size_bytes_max)} each${beside}`];
 }
 
+const lacksConsumer = ({ waiting, consumers }, { is_deploying }) => waiting && !consumers && !is_deploying;
+
+const queueTroubles = (summary) => [
+  { tone: "bad", applies: queueFullness, one: "is nearly full", many: "are nearly full" },
+  { tone: "bad", applies: (queue) => lacksConsumer(queue, summary), one: "has no consumer", many: "have no consumer" },
+  { tone: "warning", applies: (queue) => queue.dead, one: "has dead letters", many: "have dead letters" },
+];
+
 addCard({
   name: "queues",
   title: "Queues",
@@ -21,13 +29,17 @@ addCard({
     counted(dead, "dead letter"),
     [queueSize(usage).join(" "), queueFullness(usage)].filter(Boolean).join(", "),
   ],
-  row({ name, waiting, delayed, held, dead, consumers, oldest_age, done, failures, expired, ...usage }, _now, { is_deploying }) {
-    const obstacles = [queueFullness(usage), waiting && !consumers && !is_deploying && "no consumer"].filter(Boolean);
-    const trouble = [...obstacles, dead && counted(dead, "dead letter")].filter(Boolean);
+  trouble(summary) {
+    if (queueFullness(summary)) return { tone: "bad", text: "All queues together are nearly full" };
+    return findTrouble("Queue", queueTroubles(summary), summary.listed);
+  },
+  row(queue, _now, summary) {
+    const { name, waiting, delayed, held, dead, consumers, oldest_age, done, failures, expired, ...usage } = queue;
+    const trouble = [queueFullness(usage), lacksConsumer(queue, summary) && "no consumer", dead && counted(dead, "dead letter")].filter(Boolean);
     const outcomes = [`${count(done)} done`, failures && counted(failures, "failure"), expired && `${count(expired)} expired`];
     return html(
       "tr",
-      { class: obstacles.length ? "bad" : dead ? "warning" : "good" },
+      { class: findTrouble("Queue", queueTroubles(summary), [queue])?.tone ?? "good" },
       html("th", { scope: "row" }, ...lines(visible(name))),
       html("td", { class: "health" }, ...lines(trouble.join(", ") || (waiting || held ? "busy" : "idle"), outcomes.filter(Boolean).join(", "))),
       cell("Consumers", count(consumers), held && `${count(held)} held`),

@@ -48,7 +48,6 @@ def lone(
     return Node(
         SessionFSM(machine) if sessions else machine,
         id="n1",
-        address="127.0.0.1:1",
         data_dir=data_dir,
         config=config,
         **options,

@@ -7,6 +7,7 @@ it closes the handler, which ends `Handler.requests()` and with it `handle_chang
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -17,7 +18,7 @@ from rafthttp.http.outgoing.changes import Changed, request_change
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.own_endpoint import OwnEndpoint
-from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.outgoing.requests import INTRODUCTION_SIZE_BYTES_MAX, MemberClient, seconds_until
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.passwords import quoted, without_login
 from rafthttp.http.security.access import HeadersFactory
@@ -103,6 +104,9 @@ class Layer:
             parse_path(path), dial, headers, lambda: self.cluster_id, handler.identity
         )
         self._client.foreign_answers = ForeignAnswerLog(self._client.path)
+        self._client_of_no_cluster = MemberClient(
+            self._client.path, dial, headers, identity=handler.identity
+        )
         self._own_endpoint = OwnEndpoint(self._address, handler, self._client)
         self._timeouts = Timeouts()
         self._closed = False
@@ -226,6 +230,7 @@ class Layer:
         self._closed = True
         self.spares.close()
         await self._client.close()
+        await self._client_of_no_cluster.close()
         await self._handler.close()
 
     @hides_variables
@@ -330,6 +335,31 @@ class Layer:
             outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
             raise ForwardError(f"could not forward {op}: {error}", outcome=outcome) from error
         return ForwardResponse(response.status, response.body, tuple(response.headers))
+
+    @hides_variables
+    async def _ask_any(self, address: ServerAddress, op: str, body: bytes, timeout: float) -> bytes:
+        """Have a server execute `op`, whichever cluster it belongs to, if it has the secret.
+
+        Returns:
+            The answer, or nothing if the server refuses, or is only a trusted host.
+
+        Raises:
+            PeerUnreachableError: There is no response.
+        """
+        client = self._client_of_no_cluster
+        deadline = time.monotonic() + timeout
+        if not await client.introduce(address, timeout):
+            return b""
+        response = await client.call(
+            address,
+            "PUT",
+            f"op={op}",
+            body,
+            seconds_until(deadline),
+            response_size_bytes_max=INTRODUCTION_SIZE_BYTES_MAX,
+            keep_alive=False,
+        )
+        return response.body if response.status == 200 else b""
 
     async def _change(
         self,

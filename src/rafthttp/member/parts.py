@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.membership import handle_change_requests
+from rafthttp.http.membership import ChangeRequest, handle_change_requests
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
@@ -27,6 +27,7 @@ from rafthttp.member.links.stuck_calls import report_stuck_calls
 from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.membership.meetings import Meetings
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.certificate_ends import warn_of_ends
 from rafthttp.member.monitoring.lag_watch import watch_lag
@@ -116,6 +117,7 @@ class NodeParts:
     layer: Layer
     handler: Handler
     membership: Membership
+    meetings: Meetings
     autopilot: Autopilot
     leader_client: LeaderClient
     requests: MemberRequests
@@ -240,7 +242,7 @@ class NodeParts:
     def _why_not_alive(self) -> Obstacle | None:
         failure = self.tasks.failure
         of_tasks = Obstacle(failure, "must be started again") if failure else None
-        return why_not_healthy(self.raft) or of_tasks
+        return self.meetings.obstacle or why_not_healthy(self.raft) or of_tasks
 
     async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove this member."""
@@ -284,6 +286,7 @@ class NodeParts:
         stack.push_async_callback(self.monitor.close)
         stack.push_async_callback(partial(tasks.close, but=_MEMBERSHIP_TASK))
         tasks.keep("follows the leader", self.requests.watch_leader)
+        tasks.keep("looks for a second cluster", self.meetings.run)
         tasks.keep("measures the load", self.monitor.run, is_needed=False)
         tasks.keep("measures its lag", partial(watch_lag, self.raft, self.monitor), is_needed=False)
         tasks.keep("chooses its successor", self.succession.run, is_needed=False)
@@ -322,8 +325,13 @@ class NodeParts:
             self.raft,
             self.handler.requests(),
             wait_stable=self.autopilot.wait_stable,
-            check_sender=self.membership.check_sender,
+            check_sender=self._check_sender,
         )
+
+    async def _check_sender(self, request: ChangeRequest, timeout: float) -> None:
+        if request.address is not None and request.id != self.raft.id:
+            await self.meetings.ask_before_join(timeout)
+        await self.membership.check_sender(request, timeout)
 
     async def _watch_web_server(self) -> None:
         address = self.layer.address

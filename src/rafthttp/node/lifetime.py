@@ -40,6 +40,7 @@ class Lifetime:
         self._task: asyncio.Task[None] | None = None
         self._started: asyncio.Future[None]
         self._stop_request: asyncio.Future[float]
+        self._is_restarting = False
 
     @property
     def task(self) -> asyncio.Task[None] | None:
@@ -59,7 +60,7 @@ class Lifetime:
             ShutdownError: `stop` was called meanwhile.
             Exception: whatever `begin` raised.
         """
-        if self._task is not None and self._stop_request.done():
+        if self._task is not None and self._stop_request.done() and not self._is_restarting:
             await asyncio.wait({self._task})
         if self._task is not None and not self._task.done():
             raise RuntimeError(f"{self._name} is running")
@@ -89,6 +90,7 @@ class Lifetime:
         task = self._task
         if task is None:
             return
+        self._is_restarting = False
         if not self._started.done():
             task.cancel()
         elif not self._stop_request.done():
@@ -97,11 +99,26 @@ class Lifetime:
         if not task.cancelled():
             task.result()
 
+    def restart(self) -> None:
+        """Close the parts and open them again, unless it stops. `start` waits for that."""
+        if not self._stop_request.done():
+            self._is_restarting = True
+            self._stop_request.set_result(0)
+
     async def _run(self) -> None:
+        self._is_restarting = False
+        await self._run_parts()
+        while self._is_restarting:
+            self._is_restarting = False
+            self._stop_request = asyncio.get_running_loop().create_future()
+            await self._run_parts()
+
+    async def _run_parts(self) -> None:
         async with AsyncExitStack() as stack:
             try:
                 await self._begin(stack)
-                self._started.set_result(None)
+                if not (self._started.done() or self._is_restarting):
+                    self._started.set_result(None)
                 await self._before_end(await self._stop_request)
             except GeneratorExit:
                 # The process ends without a `stop`: Python discards this coroutine, whose event
@@ -112,9 +129,8 @@ class Lifetime:
     def _forget_task(self, task: asyncio.Task[None]) -> None:
         if self._task is task:
             self._task = None
-            if not self._started.done() or (
-                self._stop_request.done() and not self._stop_request.cancelled()
-            ):
+            is_stopped = self._stop_request.done() and not self._stop_request.cancelled()
+            if not self._started.done() or (is_stopped and not self._is_restarting):
                 return  # `start` or `stop` raises its error
             error = None if task.cancelled() else task.exception()
             if error is not None:

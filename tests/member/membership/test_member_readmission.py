@@ -318,36 +318,6 @@ async def test_a_database_set_back_to_an_older_copy_is_refused_and_its_server_jo
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_the_old_members_of_a_recovered_server_cannot_send_it_their_log(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """n1 is recovered alone. Then n2 and n3 start after all, and n1 is in their configuration."""
-
-    async with servers_in(tmp_path) as servers:
-        await servers.start_cluster("n1", "n2", "n3")
-        n1 = servers.nodes["n1"]
-        old_cluster = n1.cluster_id
-        await n1.apply(b"old")
-        for name in ("n1", "n2", "n3"):
-            await servers.holds(name, [b"old"])
-        for name in ("n1", "n2", "n3"):
-            await servers.stop(name)
-
-        await servers.recover_alone("n1")
-        n1 = await servers.start("n1")
-        assert n1.cluster_id != old_cluster
-        await n1.apply(b"recovered")
-        n2 = await servers.start("n2")
-        n3 = await servers.start("n3")
-        await n2.apply(b"not recovered")
-        assert n2.cluster_id == n3.cluster_id == old_cluster
-        await until(lambda: f"belongs to the cluster {n1.cluster_id}" in caplog.text)
-        await n1.apply(b"later")
-        await servers.holds("n1", [b"old", b"recovered", b"later"])
-        await servers.holds("n3", [b"old", b"not recovered"])
-
-
-@pytest.mark.slow
 async def test_a_wiped_server_that_forms_another_cluster_captures_no_member_of_the_old_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

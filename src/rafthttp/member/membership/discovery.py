@@ -1,10 +1,10 @@
-"""Ask the listed servers who they are, to find this server's cluster or to notice a second one.
+"""Ask the listed servers who they are, to find this server's cluster.
 
 A server without state asks until its cluster is clear. `formation.py` has the rules; this module
 asks, again and again, and knows the time.
 
-After a restore or a recovery, a server is the only voter although its list has others. Raft dials
-nobody then, so the server asks whether they have kept their old data, or have a cluster, too.
+After a restore, a server is the only voter although its list has others. Raft dials nobody then, so
+the server asks whether they have kept their old data.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from rafthttp.member.membership.formation import (
 )
 from rafthttp.member.membership.refusals import NoIntroduction
 from rafthttp.raft.errors import PeerUnreachableError
-from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import ServerAddress, ServerID
 
 ANSWER_SECONDS: Final = 2.0
@@ -42,9 +41,6 @@ EMPTY_SECONDS: Final = 3.0
 """How long a server must have answered requests before it calls itself empty. By then its cluster
 has dialled it: even without a leader, voters campaign within two timeouts of one second. The time
 grows with a longer election timeout."""
-
-_ANNOUNCE_SECONDS: Final = 2.0
-"""The only voter asks the other listed servers at this interval."""
 
 ServerCheck: TypeAlias = Callable[[ServerAddress, Introduction], str | None]
 """Checks a listed server before a server without state forms or joins a cluster with it.
@@ -116,13 +112,6 @@ async def wait_until_empty(
             return
         else:
             previous_ids = directory_ids
-
-
-async def announce(raft: Raft, layer: Layer, others: Sequence[ServerAddress]) -> None:
-    """Ask the others until one has a vote. A member of another cluster then reports a conflict."""
-    while is_only_voter(raft):
-        await _ask_all(layer, others)
-        await asyncio.sleep(_ANNOUNCE_SECONDS)
 
 
 async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:

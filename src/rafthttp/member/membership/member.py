@@ -21,10 +21,10 @@ from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.changes import Changed
 from rafthttp.member.membership.discovery import (
     EMPTY_SECONDS,
+    PAUSE_SECONDS,
     WARN_SECONDS,
     ServerCheck,
     WrongClusterError,
-    announce,
     ask,
     find_cluster,
     wait_until_empty,
@@ -113,7 +113,7 @@ class Membership:
         self._twin_text = ""
         """What to do, once this node has turned out to be a twin (`twins.py`)."""
         self._address = address
-        self._members = members
+        self.members = members
         self.notes = notes
         self.has_state = has_state
         self.is_restoring = is_restoring
@@ -193,7 +193,6 @@ class Membership:
         self._transport = transport
         self._timeout = timeout
         self._tasks = tasks
-        self.notes.write_through(raft)
         self._removal = OwnRemoval(raft, self.notes, tasks, lambda: self._has_left_text)
         self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
         self._finder.on_committed = self._removal.compare
@@ -216,17 +215,13 @@ class Membership:
         elif self.is_restoring:
             work = self._begin_restored_cluster(raft)
         elif self.notes.pending:
-            work = self._join((*self.notes.pending, *self._members))  # a stop interrupted it
+            work = self._join((*self.notes.pending, *self.members))  # a stop interrupted it
         elif not self.is_member(latest):
             self._removal.report()
             return
         elif self._has_moved(latest):
-            work = self._join(self._members)
+            work = self._join(self.members)
         else:
-            if self._other_members:
-                tasks.start(
-                    "looks for a second cluster", announce(raft, layer, self._other_members)
-                )
             return
         self.is_joining = True
         # Its steps write to the stores, and only a new start reads how far they came.
@@ -268,7 +263,7 @@ class Membership:
             stage = Stage.EMPTY
         notes = self.notes
         own = Introduction(
-            self._id, self._address, notes.directory_id, stage, self._members, notes.first
+            self._id, self._address, notes.directory_id, stage, self.members, notes.first
         )
         lost_voters = self._finder.lost_voters if self._finder and self.has_state else ()
         return replace(own, committed=committed_members(self._raft), lost_voters=lost_voters)
@@ -306,7 +301,7 @@ class Membership:
 
         Otherwise two clusters could form: the others may have another list.
         """
-        if self._members not in ((), (self._address,)):
+        if self.members not in ((), (self._address,)):
             return ""
         return (
             f"{self._id} was started as the only member: start it again with the addresses of all"
@@ -340,7 +335,7 @@ class Membership:
     def why_alone(self) -> Obstacle | None:
         """What keeps a node without a list of members from being ready. It works all the same."""
         assert self._raft is not None, "`start` comes first"
-        if self._members or len(self._raft.get_configuration().configuration.servers) != 1:
+        if self.members or len(self._raft.get_configuration().configuration.servers) != 1:
             return None
         return Obstacle(
             f"{self._id} runs alone, with a state of its own: set RAFTHTTP_MEMBERS to the"
@@ -366,12 +361,18 @@ class Membership:
     def takes_part(self) -> bool:
         """Return whether this node is a member with the cluster's state, as far as it knows."""
         assert self._raft is not None, "`start` comes first"
-        return self.has_readable_copy() and self.is_member(self._raft.get_configuration())
+        return self.has_place_in(self._raft.get_configuration())
+
+    def has_place_in(self, latest: LatestConfiguration) -> bool:
+        """Return the same as `takes_part`, even before `start`."""
+        return self._has_copy_in(latest) and self.is_member(latest)
 
     def has_readable_copy(self) -> bool:
         """Return whether this node takes part, or has only heard from a leader of its removal."""
         assert self._raft is not None, "`start` comes first"
-        latest = self._raft.get_configuration()
+        return self._has_copy_in(self._raft.get_configuration())
+
+    def _has_copy_in(self, latest: LatestConfiguration) -> bool:
         is_kept_out = self.is_restoring or self._twin_text or self.notes.has_left(latest)
         return self.has_state and not is_kept_out and latest.configuration.get(self._id) is not None
 
@@ -463,7 +464,7 @@ class Membership:
         )
         if isinstance(step, JoinCluster):
             # The others as well: this one may be gone when the node asks.
-            await self._join((step.address, *self._members))
+            await self._join((step.address, *self.members))
             return
         if isinstance(step, Adopt):
             first = step.first
@@ -503,16 +504,17 @@ class Membership:
         await raft.readmit(LogPosition(0, 0))  # it has forgotten no vote
         _log.info("%s: begins cluster %s from a backup", self._id, self._layer.cluster_id)
         if self._has_moved(raft.get_configuration()):
-            await self._join(self._members)
+            await self._join(self.members)
         self.is_joining = False
         self.error = None
-        await announce(raft, self._layer, self._other_members)
+        while is_only_voter(raft):  # noqa: ASYNC110
+            await asyncio.sleep(PAUSE_SECONDS)
         self.is_restoring = False
 
     def _has_moved(self, latest: LatestConfiguration) -> bool:
         """Return whether the configuration has this node at another address, and log that."""
         server = latest.configuration.get(self._id)
-        if not self._members or server is None or server.address == self._address:
+        if not self.members or server is None or server.address == self._address:
             return False
         _log.info("%s: has moved from %s to %s", self._id, server.address, self._address)
         return True

@@ -16,7 +16,7 @@ import msgpack
 
 from rafthttp.member.membership.formation import FirstConfiguration
 from rafthttp.raft.errors import ShutdownError, StorageError
-from rafthttp.raft.offline.cluster_id import CLUSTER_ID, LEFT
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, LEFT, REPLACEMENT, Replacement
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore
@@ -33,6 +33,9 @@ FIRST_CONFIGURATION: Final = b"FirstConfiguration"
 DIRECTORY_ID: Final = b"DirectoryID"
 """If the random text under this key changes, other members know that this server lost its disk."""
 
+RIVALS: Final = b"Rivals"
+"""This key has the addresses of the cluster for which this node has stopped (`meetings.py`)."""
+
 
 class Notes:
     """Keeps the notes among the values of the log store, and has a copy of most in memory.
@@ -40,6 +43,8 @@ class Notes:
     Attributes:
         first: What the cluster was formed with, if this node knows it.
         pending: The members that this node was asking to add it.
+        rivals: The addresses of the cluster for which this node has stopped, if it has.
+        replacement: The recovery or the restore with which its cluster began.
         removed_index: Its latest configuration when it learned in this run of its removal, or 0.
     """
 
@@ -49,9 +54,9 @@ class Notes:
         self._raft: Raft | None = None
         self._left_index = int(store.get(LEFT) or 0)
         self.removed_index = 0
-        packed_pending = store.get(PENDING_JOIN)
-        addresses: Any = [] if packed_pending is None else msgpack.unpackb(packed_pending)
-        self.pending = [ServerAddress(str(address)) for address in addresses]
+        self.pending = _read_addresses(store, PENDING_JOIN)
+        self.rivals = _read_addresses(store, RIVALS)
+        self.replacement = Replacement.read(store)
         packed_first = store.get(FIRST_CONFIGURATION)
         self.first = None if packed_first is None else FirstConfiguration.unpack(packed_first)
         if self.first is not None and self.first.cluster_id != self.cluster_id:
@@ -133,6 +138,17 @@ class Notes:
         self.removed_index = 0
         await self._write_or_warn(values, "that it joined")
 
+    async def set_rivals(self, addresses: Sequence[ServerAddress]) -> None:
+        """Remember whom to ask before the next start serves. A failure is only logged."""
+        self.rivals = list(addresses)
+        packed = msgpack.packb(self.rivals) if addresses else None
+        await self._write_or_warn({RIVALS: packed}, "which other cluster it has met")
+
+    async def set_replacement(self, replacement: Replacement) -> None:
+        """Remember what another member knows of the cluster's origin. A failure is only logged."""
+        self.replacement = replacement
+        await self._write_or_warn({REPLACEMENT: replacement.pack()}, "what its cluster replaces")
+
     async def leave(self, latest: LatestConfiguration) -> None:
         """Remember that the cluster has removed this node. A failure is only logged.
 
@@ -155,3 +171,9 @@ class Notes:
             self._store.set(values)
         else:
             await self._raft.write_values(values)
+
+
+def _read_addresses(store: LogStore, key: bytes) -> list[ServerAddress]:
+    packed = store.get(key)
+    addresses: Any = [] if packed is None else msgpack.unpackb(packed)
+    return [ServerAddress(str(address)) for address in addresses]

@@ -78,6 +78,8 @@ _READ_SIZE_BYTES: Final = 64
 
 def find_failure(parts: NodeParts, *, keeps_data: bool) -> str | None:
     """Return why a node must be started again. A removal from its cluster is no failure."""
+    if parts.meetings.obstacle is not None and not parts.meetings.joins_others:
+        return None  # a start while the other cluster is down would take writes again
     if parts.raft.failure is not None:
         return describe_failure(parts.raft.failure)
     if not keeps_data:  # a restart would lose a state that still answers
@@ -101,6 +103,7 @@ class HostMember(ABC):
         self._node = node
         self._order = order
         self._first_hello = order.hello
+        node.process.host.default_dir.is_served = True
         self._settings = node.process.host.settings()
         self._place = node.process.host.place()
         self._code = LoadedCode(order.hello, began, node.job.modules())
@@ -125,6 +128,7 @@ class HostMember(ABC):
         """Raise errors in the settings now, before the previous member is asked to stop."""
         self._node.process.host.check()
         self._settings.check_complete(keeps_data=False, is_typed=True)
+        self._node.process.host.default_dir.check(self._node.process.runner.arguments.settings)
         if self._settings.secret_file is not None or self._settings.members:
             lines = read_lines(self._settings.secret_file or shared_secret_file())
             Identity(ServerID("unused"), lines)  # raises if the secret is malformed
@@ -182,7 +186,7 @@ class HostMember(ABC):
             self._tasks.start("watches for a failure", ending)
             starting.note_member(record)
             starting.end(is_serving=True)
-            self._report_start(predecessor)
+            self._report_start()
             reason = await self._wait_for_end()
             if self._stopped_by is not None:
                 reason = "it has stopped itself"
@@ -331,21 +335,16 @@ class HostMember(ABC):
         pinned_dir = self._place.data_dir
         configured_dir = MemberPlace.of(self._settings, self._order.origin).data_dir
         if pinned_dir != configured_dir:
-            settings = replace(runner.arguments.settings, data_dir=pinned_dir)
+            settings = replace(
+                runner.arguments.settings,
+                data_dir=pinned_dir,
+                has_default_dir=self._place.is_default,
+            )
             runner.arguments = replace(runner.arguments, settings=settings)
             warn_of_kept_directory(pinned_dir, configured_dir)
 
-    def _report_start(self, predecessor: Welcome | None) -> None:
-        name = self._name
-        pid = os.getpid()
-        _log.info("%s: the member runs in process %d", name, pid)
-        if self._settings.data_dir is None:
-            _log.log(
-                logging.INFO if predecessor is None else logging.WARNING,
-                "%s: a new member process starts with an empty state. To keep the state, set"
-                " RAFTHTTP_DATA_DIR or pass data_dir=",
-                name,
-            )
+    def _report_start(self) -> None:
+        _log.info("%s: the member runs in process %d", self._name, os.getpid())
 
     # -- its files
 

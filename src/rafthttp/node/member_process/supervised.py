@@ -93,6 +93,7 @@ class SupervisedMember(HostMember):
         self._control.send_report(
             directory=os.fsencode(place.directory),
             data_dir=None if place.data_dir is None else os.fsencode(place.data_dir),
+            has_default_dir=place.is_default,
             is_beside_server=self._supervision.has_command and await self._is_beside_server(),
         )
         if not await self._control.may_begin():
@@ -159,6 +160,7 @@ class SupervisedMember(HostMember):
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         runner = self._node.process.runner
+        runner.member_setup.is_command = self._port is not None
         runner.caller_starts_jobs = True  # leaves the jobs to `_start_or_stop_jobs`
         self._jobs_in_workers = (self._place.reservation() or Reservation()).jobs_in_workers
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
@@ -173,9 +175,9 @@ class SupervisedMember(HostMember):
     def _list_addresses(self) -> list[tuple[str, int]]:
         return super()._list_addresses() if self._port is None else self._port.list_addresses()
 
-    def _report_start(self, predecessor: Welcome | None) -> None:
+    def _report_start(self) -> None:
         self._control.send_report(is_serving=True)
-        super()._report_start(predecessor)
+        super()._report_start()
 
     # -- the supervisor
 

@@ -15,11 +15,12 @@ from rafthttp.http.uvicorn_support.server import logged_request
 from rafthttp.member.copies.reports import STATE
 from rafthttp.member.forwarding.format import APPLY, READ_INDEX
 from rafthttp.member.links.trials import LINKS
+from rafthttp.member.membership.meetings import MEET
 from rafthttp.member.monitoring.poll import REPORT
 
 _log: Final = logging.getLogger("rafthttp.node")
 
-_ROUTINE_OPERATIONS: Final = (APPLY, LINKS, READ_INDEX, REPORT, STATE)
+_ROUTINE_OPERATIONS: Final = (APPLY, LINKS, MEET, READ_INDEX, REPORT, STATE)
 
 _WSGI_LOGS: Final = ("gunicorn.access", "werkzeug", "django.server")
 

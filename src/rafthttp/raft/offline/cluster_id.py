@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-from typing import Final
+import time
+from typing import Final, NamedTuple
 
 import msgpack
 
@@ -41,7 +42,38 @@ Its value is `RESTORE_BEGUN` until the whole backup is on disk, and then `RESTOR
 RESTORE_BEGUN: Final = b"begun"
 RESTORE_WRITTEN: Final = b"written"
 
+REPLACEMENT: Final = b"Replacement"
+"""Stable key of the `Replacement`, if the cluster began with one: msgpack [time, ids]."""
+
 _DIGITS: Final = 32
+_REPLACED_IDS_MAX: Final = 16
+
+
+class Replacement(NamedTuple):
+    """A recovery or a restore, after which the members of earlier clusters must stop.
+
+    Attributes:
+        time_ns: When it was done, or 0 if the cluster began with neither.
+        cluster_ids: The clusters that its data come from, the latest first.
+    """
+
+    time_ns: int = 0
+    cluster_ids: tuple[str, ...] = ()
+
+    @classmethod
+    def read(cls, log_store: LogStore) -> Replacement:
+        """Return what a server has stored."""
+        packed = log_store.get(REPLACEMENT)
+        return cls() if packed is None else cls(*msgpack.unpackb(packed, use_list=False))
+
+    def pack(self) -> bytes:
+        """Return the value of the stable key."""
+        return bytes(msgpack.packb(self))
+
+    def followed_by_one_of(self, cluster_id: str | None) -> Replacement:
+        """Return the replacement, now, of the cluster that has this id and began with this one."""
+        ids = tuple(filter(None, (cluster_id, *self.cluster_ids)))
+        return Replacement(max(time.time_ns(), self.time_ns + 1), ids[:_REPLACED_IDS_MAX])
 
 
 def recovered_id(old: str, configuration: Configuration, last: LogPosition) -> str:
@@ -90,8 +122,10 @@ def finish_recovery(log_store: LogStore, snapshot_store: SnapshotStore | None) -
     note = log_store.get(RECOVERY)
     if note is None or snapshot_store is None:
         return
-    _, new, term, index, configuration = msgpack.unpackb(note)
+    old, new, term, index, configuration = msgpack.unpackb(note)
     if new == _stored_id(log_store):
+        if log_store.get(REPLACEMENT) is None:  # up to 0.12, a recovery noted no time
+            log_store.set({REPLACEMENT: Replacement(1, (old,)).pack()})
         return
     newest = next(iter(snapshot_store.list()), None)
     # A recovery gives the configuration the index of the snapshot.
@@ -99,7 +133,13 @@ def finish_recovery(log_store: LogStore, snapshot_store: SnapshotStore | None) -
         (newest.term, newest.index, newest.configuration_index) == (term, index, index)
         and encode_configuration(newest.configuration) == configuration
     )
-    log_store.set({CLUSTER_ID: new.encode(), LEFT: None} if is_done else {RECOVERY: None})
+    log_store.set(recovered_values(log_store, new) if is_done else {RECOVERY: None})
+
+
+def recovered_values(log_store: LogStore, cluster_id: str) -> dict[bytes, bytes | None]:
+    """Return the values with which a recovered server takes over its new id."""
+    replacement = Replacement.read(log_store).followed_by_one_of(_stored_id(log_store))
+    return {CLUSTER_ID: cluster_id.encode(), REPLACEMENT: replacement.pack(), LEFT: None}
 
 
 def _stored_id(log_store: LogStore) -> str:

@@ -1,0 +1,236 @@
+"""Find a second cluster at this member's addresses, and stop if that one is to serve on.
+
+A member sends the summary of its cluster (`ranking.py`) to each address at which it expects a
+member, but hears none. The answer is the other side's summary. So both decide, also a member that
+has no list of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rafthttp.http.incoming.admission import Conflict
+from rafthttp.http.layer import Layer
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.member.forwarding.format import ForwardFormatError
+from rafthttp.member.membership.discovery import ANSWER_SECONDS, PAUSE_SECONDS
+from rafthttp.member.membership.find_members import ON_THE_MOVE
+from rafthttp.member.membership.member import Membership
+from rafthttp.member.membership.ranking import ClusterSummary, why_outranked
+from rafthttp.member.membership.unused_stores import DataSearch
+from rafthttp.member.obstacles import Obstacle
+from rafthttp.member.settings import NO_ADDRESS
+from rafthttp.member.stores import Stores
+from rafthttp.raft.errors import PeerUnreachableError, ReplicaFailedError
+from rafthttp.raft.raft import Raft, is_only_voter, stop_with
+from rafthttp.raft.runtime.reporting.notifier import event
+from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
+from rafthttp.raft.types import Server, ServerAddress, State
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+MEET: Final = "meet"
+"""The body and the answer of this operation are a `ClusterSummary`. The answer may be empty."""
+
+ROUND_SECONDS: Final = 2.0
+"""A member asks at this interval. The only voter asks more often: it takes writes meanwhile."""
+
+_BEFORE_JOIN_SECONDS: Final = 0.5
+
+_decode_summary: Final = msgspec.json.Decoder(ClusterSummary).decode
+
+
+class Meetings:
+    """Compares the cluster of one running member with those that it meets.
+
+    Args:
+        address_of: Returns where to reach a server of the configuration.
+        search: Has read the stored log.
+        conflict: Reports a second cluster that serves on.
+
+    Attributes:
+        obstacle: Why this member has stopped for another cluster, and what to do; or None.
+        joins_others: Whether it has stopped only to move its unused stores aside at its next start.
+        on_joining: Called when `joins_others` becomes true.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        layer: Layer,
+        address_of: Callable[[Server], ServerAddress],
+        membership: Membership,
+        stores: Stores,
+        search: DataSearch,
+        conflict: Conflict,
+    ) -> None:
+        self._raft = raft
+        self._layer = layer
+        self._address_of = address_of
+        self._membership = membership
+        self._stores = stores
+        self._search = search
+        self._conflict = conflict
+        self._log_limit = LogLimit(REMINDER_SECONDS)
+        self.obstacle: Obstacle | None = None
+        self.joins_others = False
+        self.on_joining: Callable[[], None] = lambda: None
+
+    async def ask_at_start(self) -> None:
+        """Ask before the member serves, if it would take writes at once or has stopped before."""
+        notes = self._membership.notes
+        if notes.rivals or is_only_voter(self._raft):
+            await self._ask({*notes.rivals, *self._list_addresses(lambda _: True)})
+        if notes.rivals and self.obstacle is None:
+            await notes.set_rivals(())
+
+    async def ask_before_join(self, timeout: float) -> None:
+        """Ask before a second member joins, which raises the rank of this cluster."""
+        if is_only_voter(self._raft):
+            with suppress(TimeoutError):  # a server that hangs must not keep others out
+                async with asyncio.timeout(min(timeout, _BEFORE_JOIN_SECONDS)):
+                    await self._ask(self._list_addresses(self._is_silent))
+
+    async def run(self) -> None:
+        """Ask until the task is cancelled."""
+        has_asked_all = False  # a member that has joined learns the `Replacement` in this round
+        while True:
+            if self._has_cluster():
+                is_wanted = self._is_silent if has_asked_all else lambda _: True
+                await self._ask(self._list_addresses(is_wanted))
+                has_asked_all = True
+            is_urgent = is_only_voter(self._raft) and self._list_addresses(self._is_silent)
+            await asyncio.sleep(PAUSE_SECONDS if is_urgent else ROUND_SECONDS)
+
+    async def answer(self, body: bytes) -> ForwardResponse:
+        """Answer a member that has sent its summary."""
+        try:
+            other = _decode_summary(body)
+        except msgspec.MsgspecError as error:
+            raise ForwardFormatError(f"this is no summary of a cluster: {error}") from None
+        own = await self._summarize()
+        if own is None:
+            return ForwardResponse(200)
+        await self._compare(own, other)
+        is_undecided = not (self.obstacle or other.may_join_others or why_outranked(other, own))
+        if is_undecided and other.cluster_id != own.cluster_id and len(other.servers) == 1:
+            self._conflict.note(other.id, other.cluster_id, own.cluster_id)  # others dial, too
+        return ForwardResponse(200, msgspec.json.encode(own))
+
+    def _has_cluster(self) -> bool:
+        """Return whether this server speaks for a cluster. A restored one does once it leads."""
+        raft = self._raft
+        if self.obstacle is not None or raft.state is State.SHUTDOWN or not self._layer.cluster_id:
+            return False
+        return raft.state is State.LEADER or self._membership.has_place_in(raft.get_configuration())
+
+    def _is_silent(self, server: Server) -> bool:
+        """Return whether this member should hear from a server, but does not."""
+        raft = self._raft
+        if raft.state is not State.LEADER:
+            return raft.leader_with_id() is None
+        progress = raft.peer_progress(server.id)
+        if progress is None or not progress.match_index:
+            return True
+        return asyncio.get_running_loop().time() - progress.contact > ROUND_SECONDS
+
+    def _list_addresses(self, is_wanted: Callable[[Server], bool]) -> set[ServerAddress]:
+        """Return the addresses of the wanted members, and the listed ones that are no members."""
+        configuration = self._raft.get_configuration().configuration
+        addresses = set(self._membership.members) - {server.address for server in configuration}
+        for server in configuration:
+            if server.id != self._raft.id and is_wanted(server):
+                addresses.add(self._address_of(server))
+        return addresses - {self._layer.address, ON_THE_MOVE}
+
+    async def _summarize(self) -> ClusterSummary | None:
+        if self._has_cluster() and len(self._raft.get_configuration().configuration.servers) == 1:
+            await self._search.read_applied(self._raft)
+        cluster_id = self._layer.cluster_id
+        if cluster_id is None or not self._has_cluster():
+            return None
+        servers = tuple(server.address for server in self._raft.get_configuration().configuration)
+        return ClusterSummary(
+            cluster_id,
+            self._raft.id,
+            self._layer.address,
+            servers,
+            self._membership.members,
+            # One member of several may lack entries that the others have.
+            has_data=self._search.has_found or len(servers) > 1,
+            replacement=self._membership.notes.replacement,
+        )
+
+    async def _ask(self, addresses: set[ServerAddress]) -> None:
+        async with asyncio.TaskGroup() as group:
+            for address in sorted(addresses):
+                group.create_task(self._meet(address))
+
+    async def _meet(self, address: ServerAddress) -> None:
+        sent = await self._summarize()
+        if sent is None:
+            return
+        try:
+            body = msgspec.json.encode(sent)
+            other = _decode_summary(await self._layer._ask_any(address, MEET, body, ANSWER_SECONDS))
+        except (PeerUnreachableError, msgspec.MsgspecError):  # no member of any cluster is there
+            return
+        if (own := await self._summarize()) is not None:  # it may have taken a write meanwhile
+            await self._compare(own, other)
+
+    async def _compare(self, own: ClusterSummary, other: ClusterSummary) -> None:
+        if other.cluster_id == own.cluster_id:
+            if other.replacement > own.replacement:
+                await self._membership.notes.set_replacement(other.replacement)
+        elif own.may_join_others and self._stores.directory is not None:
+            # It does so for a lower rank, too. If such members formed a cluster among themselves,
+            # that would outrank a listed member that has data, and starts later.
+            text = (
+                f"it ran alone, has stored nothing, and has met {other.id} of another cluster. It"
+                " starts again, to join the listed members"
+            )
+            _log.info("%s: %s", own.id, text)
+            await self._stop(text, "starts again to join its cluster", other, joins_others=True)
+        elif (reason := why_outranked(own, other)) is not None:
+            text = self._advise(own, other, reason)
+            _log.error("%s has stopped: %s", own.id, text, extra=event("second_cluster"))
+            await self._stop(text, "has stopped, because another cluster serves", other)
+        elif other.has_data and why_outranked(other, own) and self._log_limit.allow(other.id):
+            _log.warning(
+                "%s: %s at %s has the data of another cluster, %s, and stops. This cluster lacks"
+                " those data. The log of that member says how to choose",
+                own.id,
+                other.id,
+                other.address,
+                other.cluster_id,
+            )
+
+    def _advise(self, own: ClusterSummary, other: ClusterSummary, reason: str) -> str:
+        directory = self._stores.directory
+        location = self._stores.location if directory is None else str(directory.path)
+        return (
+            f"it belongs to cluster {own.cluster_id}, and has met {other.id} of cluster"
+            f" {other.cluster_id}, which {reason}. Only one may serve. This member's data are"
+            f" unchanged in {location}. To keep the other cluster, stop this member, move those"
+            " data aside, and start it with the list of all members (RAFTHTTP_MEMBERS). To keep"
+            f" these data instead, stop the other cluster at {other.address} and wherever else it"
+            " runs, move its data directories aside, and start all members again with that list"
+        )
+
+    async def _stop(
+        self, text: str, public_reason: str, other: ClusterSummary, *, joins_others: bool = False
+    ) -> None:
+        self.obstacle = Obstacle(f"{self._raft.id} has stopped: {text}", public_reason)
+        self.joins_others = joins_others
+        try:
+            await self._membership.notes.set_rivals(sorted(other.addresses - {NO_ADDRESS}))
+        finally:
+            stop_with(self._raft, ReplicaFailedError(text))
+            if joins_others:
+                self.on_joining()

@@ -18,12 +18,14 @@ import gc
 import inspect
 import logging
 import os
+import shutil
 import signal
 import sys
 import tempfile
 import weakref
 from collections.abc import Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,6 +34,7 @@ import pytest
 import trustme
 
 from harness.suite.markers import CLUSTERS
+from rafthttp.http.security.secret_files import shared_secret_file
 
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
@@ -182,6 +185,32 @@ def _no_public_authorities(
             patch.setenv("SSL_CERT_FILE", _unused_authority)
             patch.setattr("certifi.where", lambda: _unused_authority)  # for `trust_env=False`
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _shared_secret() -> Generator[Path]:
+    """Keep the tests out of the user's home, and give all of them one default secret."""
+    with _new_state_home():
+        yield shared_secret_file()
+
+
+@pytest.fixture(autouse=True)
+def _own_state_home(_shared_secret: Path) -> Generator[None]:
+    """Keep the programs of a test from finding the default data directories of another."""
+    with _new_state_home() as directory:
+        shutil.copy(_shared_secret, directory)
+        yield
+
+
+@contextmanager
+def _new_state_home() -> Generator[Path]:
+    with (
+        tempfile.TemporaryDirectory(prefix="state-", ignore_cleanup_errors=True) as home,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        patch.setenv("XDG_STATE_HOME", home)
+        (directory := Path(home, "raft-http")).mkdir(0o700)
+        yield directory
 
 
 @pytest.fixture

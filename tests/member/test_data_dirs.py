@@ -86,5 +86,5 @@ async def test_another_member_and_a_node_that_runs_alone_are_not_refused(start_i
     await start_in("one")
     await start_in("two", address="127.0.0.1:2")
     caplog.clear()
-    await start_in("three", has_members=False)
+    await start_in("three", address=None, has_members=False)
     assert "relative" not in caplog.text

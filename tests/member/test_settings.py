@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from harness.raft.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
 from rafthttp.client.settings import ClientSettings
-from rafthttp.member.settings import NodeSettings
+from rafthttp.member.settings import NodeSettings, refuse_unread_env_file
 
 
 class NoState(StateMachine):
@@ -68,17 +69,23 @@ def test_other_settings_are_read_as_people_write_them() -> None:
     assert Node(NoState, carrier="WebSocket", scheme="HTTPS", timeout="1m").timeout == 60
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(
-    ("line", "warns"),
+    ("line", "is_refused"),
     [
         ("RAFTHTTP_MEMBERS=a:1,b:1", True),
-        ('\ufeffexport RAFTHTTP_MEMBERS = "a:1"', True),
+        ('export\tRAFTHTTP_MEMBERS = "a:1"', True),
+        ("\trafthttp_members=${HOSTS}", True),
+        ('RAFTHTTP_MEMBERS=\'["a:1", "b:1"]\'', True),
+        ('RAFTHTTP_MEMBERS="\n  [::1]:1\n"', True),
         ("# RAFTHTTP_MEMBERS=a:1", False),
         ("RAFTHTTP_MEMBERS=", False),
+        ('RAFTHTTP_MEMBERS=""', False),
+        ("RAFTHTTP_MEMBERS=[]", False),
+        ("RAFTHTTP_MEMBERS= # none yet", False),
     ],
 )
-def test_a_list_that_is_only_in_an_env_file_is_named(line, warns, tmp_path, monkeypatch, caplog):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / ".env").write_text(f"{line}\r\nDEBUG=1\r\n", "utf-8")
-    NodeSettings().with_environment().check_complete(keeps_data=False, is_typed=True)
-    assert ("--env-file" in caplog.text) is warns
+def test_a_list_that_is_only_in_an_env_file_is_refused(line, is_refused, encoding, tmp_path):
+    (tmp_path / ".env").write_text(f"{line}\r\nDEBUG=1\r\n", encoding)
+    with pytest.raises(ConfigError, match="load_dotenv") if is_refused else nullcontext():
+        refuse_unread_env_file(tmp_path)

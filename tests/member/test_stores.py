@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import socket
-import sys
 import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -12,14 +10,11 @@ from typing import Any
 import pytest
 from starlette.applications import Starlette
 
-from harness.processes.program import Program
 from harness.raft.memory_cluster import Recorder
 from harness.servers.in_memory import in_memory
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, ServerID
-from rafthttp.member.stores import as_only_process
 from rafthttp.raft import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.types import LogWrite
@@ -135,25 +130,3 @@ def test_arguments_that_contradict_each_other_are_refused(
     }
     with pytest.raises(ConfigError, match=message):
         node("n1", "127.0.0.1:1", Recorder(), **{name: arguments[name] for name in given})
-
-
-SECOND_PROCESS = """
-import socket, sys
-from rafthttp.member.stores import as_only_process
-with socket.create_server(("127.0.0.1", int(sys.argv[1])), reuse_port=sys.argv[2] == "True"):
-    with as_only_process():
-        print("starts")
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("is_shared", "text"), [(False, "starts"), (True, "already runs a node")])
-def test_a_port_that_a_node_has_closed_is_free_for_another_process(is_shared, text):
-    (port,) = free_ports(1)
-    listener = socket.create_server(("127.0.0.1", port), reuse_port=is_shared)
-    with listener, as_only_process():
-        if not is_shared:
-            listener.close()
-        command = [sys.executable, "-c", SECOND_PROCESS, str(port), str(is_shared)]
-        result = Program.run(command, capture_output=True, text=True)
-    assert text in result.stdout + result.stderr

@@ -1,5 +1,6 @@
 """A running member keeps all its files together when a link in their path is moved."""
 
+import os
 import shutil
 from pathlib import Path
 from types import SimpleNamespace
@@ -7,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.servers.streaming_clients import Tally
-from rafthttp import FSM, Config, Node
+from rafthttp import FSM, Config, ConfigError, Node
 from rafthttp.member import assembly
 from rafthttp.member.releases.hold_file import store_hold
 from rafthttp.member.stores import open_stores
@@ -169,21 +170,36 @@ async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, curr
 
 @pytest.mark.slow
 @pytest.mark.varying
-@pytest.mark.parametrize("is_left_behind", [True, False])
-async def test_the_next_start_warns_only_of_data_that_is_left_behind(
-    tmp_path, current, caplog, is_left_behind
+@pytest.mark.parametrize("path", ["absolute", "relative", "in the working directory"])
+@pytest.mark.parametrize("cure", [os.rename, shutil.copytree])
+async def test_the_next_start_is_refused_while_the_link_leads_to_an_empty_directory(
+    tmp_path, current, caplog, monkeypatch, path, cure
 ):
     async def start_and_add():
-        async with make_node(with_data_dir(current / "data")) as node:
+        monkeypatch.chdir(current if path == "in the working directory" else tmp_path)
+        data_dir = {"absolute": current / "data", "relative": "current/data"}.get(path, "data")
+        async with make_node(with_data_dir(data_dir)) as node:
             return await node.call(Tally.add)
 
     assert [await start_and_add(), await start_and_add()] == [1, 2]
     assert "a link was moved" not in caplog.text
-    if not is_left_behind:
-        (tmp_path / "one/data").rename(tmp_path / "two/data")
     deploy(current)
-    assert await start_and_add() == (1 if is_left_behind else 3)
-    assert (f"has written to {tmp_path}/one/data" in caplog.text) == is_left_behind
+    for _ in range(2):
+        with pytest.raises(ConfigError, match=f"{tmp_path}/two/data, which is empty.*/one/data"):
+            await start_and_add()
+    cure(tmp_path / "one/data", tmp_path / "two/data")
+    assert await start_and_add() == 3
+    assert (f"has written to {tmp_path}/one/data" in caplog.text) == (cure is shutil.copytree)
+
+
+@pytest.mark.slow
+async def test_a_link_that_is_replaced_by_an_empty_directory_is_refused(tmp_path, current):
+    async with make_node(with_data_dir(current / "data")):
+        pass
+    current.unlink()
+    current.mkdir()
+    with pytest.raises(ConfigError, match=f"still in {tmp_path}/one/data"):
+        await make_node(with_data_dir(current / "data")).start()
 
 
 @pytest.mark.parametrize("open_store", [FileSnapshotStore, with_own_stores])

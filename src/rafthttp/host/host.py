@@ -28,6 +28,7 @@ from rafthttp.host.guesses.callers import guess
 from rafthttp.host.guesses.runners import has_reached_member
 from rafthttp.host.launch import POLL_SECONDS, LaunchOrder, import_django_urls, launch
 from rafthttp.host.log_lines import follow_log, log_to_server
+from rafthttp.host.place.default_dir import DefaultDir
 from rafthttp.host.place.origin import Origin
 from rafthttp.host.place.place import MemberPlace, Reservation
 from rafthttp.host.place.processes import Process, birth, master, supervisor, tell_supervisor
@@ -85,6 +86,7 @@ class Host:
     Args:
         origin: where the node was created.
         settings: the node's arguments, without the environment.
+        default_dir: finds the data directory, if the settings name none.
         workers: the node's argument `workers`.
         is_typed: whether the node has a `StateMachine`.
         job_modules: returns the names of the modules that have its jobs.
@@ -111,6 +113,7 @@ class Host:
         self,
         origin: Origin,
         settings: NodeSettings,
+        default_dir: DefaultDir,
         *,
         workers: bool | None,
         is_typed: bool,
@@ -120,11 +123,12 @@ class Host:
     ) -> None:
         self.origin = origin
         self._settings = settings
+        self.default_dir = default_dir
         self.workers = None if workers is None else _parse_workers_switch(str(workers), "workers")
         self._is_typed = is_typed
         self._job_modules = job_modules
         self._job_names = job_names
-        self._has_own_stores = has_own_stores
+        self.has_own_stores = has_own_stores
         self._reported_module_count = 0
         self._has_started_up: bool | None = None
         self._start_up_failure: str | None = None
@@ -163,6 +167,11 @@ class Host:
         if (role := self.run_role) is not None:
             return role
         return ProcessRole.WORKER_WITHOUT_COPY if self.is_wsgi_worker else ProcessRole.CLIENT
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether the node was created in another process than this one."""
+        return generation() != self._creation_generation
 
     @property
     def is_wsgi_worker(self) -> bool:
@@ -206,7 +215,7 @@ class Host:
             settings = self.meeting_settings()
             facts = replace(
                 facts,
-                data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
+                data_dir="" if self.has_own_stores else os.fspath(settings.named_dir or ""),
                 has_members=bool(settings.members),
                 is_reserved=has_copy and self.reservation() is not None,
                 finds_member=bool(facts.workers) and self.finds_member(),
@@ -274,7 +283,7 @@ class Host:
                 "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
                 " may have effects. Run one worker, without workers=True or RAFTHTTP_WORKERS"
             )
-        if self._has_own_stores:
+        if self.has_own_stores:
             raise ConfigError(
                 "workers cannot have a log_store: each of them would open it. Pass data_dir=,"
                 " or run one ASGI worker, without workers=True or RAFTHTTP_WORKERS"
@@ -314,7 +323,7 @@ class Host:
         if self._pinned_directory is None:
             for server in filter(None, self._find_servers()):
                 if self._pinned_directory is None:
-                    pin = self.pin_of(server, is_in_memory=settings.data_dir is None)
+                    pin = self.pin_of(server, is_unnamed=settings.named_dir is None)
                     self._pinned_directory = read_link(pin)
         if self._pinned_directory is None:
             self._refuse_other_settings()
@@ -324,11 +333,11 @@ class Host:
         return MemberPlace.of(replace(settings, data_dir=self._pinned_directory), self.origin)
 
     def _refuse_other_settings(self) -> None:
-        """Raise `ConfigError` if only one of this process and its supervisor has a directory."""
+        """Raise `ConfigError` if only one of this process and its supervisor names a directory."""
         if Host.is_member_process or (server := supervisor()) is None:
             return
-        own_directory = self.meeting_settings().data_dir
-        pin = self.pin_of(server, is_in_memory=own_directory is not None)
+        own_directory = self.meeting_settings().named_dir
+        pin = self.pin_of(server, is_unnamed=own_directory is not None)
         member_directory = read_link(pin)
         if member_directory is not None:
             raise ConfigError(
@@ -337,20 +346,20 @@ class Host:
                 " Export the settings before that command, or load them in the module of the node"
             )
 
-    def pin_of(self, server: Process, is_in_memory: bool | None = None) -> Path:
+    def pin_of(self, server: Process, is_unnamed: bool | None = None) -> Path:
         """Return the path of the *pin*: a symbolic link to the directory of this node's member.
 
         While a web server or supervisor runs, its pin keeps all its processes at that directory,
         even if a reload makes their settings lead elsewhere.
         """
-        if is_in_memory is None:
-            is_in_memory = self.meeting_settings().data_dir is None
-        return temporary_path(server, *self.origin.key, is_in_memory)
+        if is_unnamed is None:
+            is_unnamed = self.meeting_settings().named_dir is None
+        return temporary_path(server, *self.origin.key, is_unnamed)
 
     def _find_servers(self) -> tuple[Process | None, ...]:
         if Host.is_member_process:
             return (Host.server_of_member,)
-        return supervisor(), master(is_forked=generation() != self._creation_generation)
+        return supervisor(), master(is_forked=self.is_forked)
 
     def meeting_settings(self) -> NodeSettings:
         """Return `settings` without loading certificates.
@@ -361,7 +370,7 @@ class Host:
 
     def reservation(self) -> Reservation | None:
         """Return the reservation of `rafthttp member` for this node, or None."""
-        if HAS_MEMBER_PROCESS and self._is_typed and not self._has_own_stores:
+        if HAS_MEMBER_PROCESS and self._is_typed and not self.has_own_stores:
             with suppress(ConfigError):
                 place = self._own_place()
                 if (reservation := place.reservation()) is None:
@@ -562,13 +571,12 @@ class Host:
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
         origin_text = repr((self.origin.file, sys.prefix, variables))
         origin_digest = hashlib.sha256(origin_text.encode()).digest()
-        is_forked = generation() != self._creation_generation
         settings = self.meeting_settings()
         hello = Hello(
             os.getpid(),
-            birth()[0] if is_forked else self.origin.born,
+            birth()[0] if self.is_forked else self.origin.born,
             origin_digest,
-            master(is_forked=is_forked),
+            master(is_forked=self.is_forked),
             has_copy,
             f"{self.origin.state} (id {settings.id}, address {settings.address})",
             tuple(self._job_modules()),

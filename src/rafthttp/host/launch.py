@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from rafthttp.host.guesses.runners import has_test_runner
 from rafthttp.host.log_lines import Levels, levels_now
 from rafthttp.host.place.origin import Origin, entry_module
 from rafthttp.host.place.place import MemberPlace
@@ -53,6 +54,7 @@ class LaunchOrder(msgspec.Struct, frozen=True):
         main_file: the file of its `__main__`.
         main_package: the package of that module.
         test_hook: the value of this module's `test_hook` in that worker.
+        is_of_test: whether that worker runs tests.
         entry: the module that has called `Node.wsgi` or `Node.mount`.
         imports_entry: whether that module sets up Django, because `django.setup()` has failed.
         supervision: is set by `rafthttp member`. `origin` and `hello` are then placeholders.
@@ -71,6 +73,7 @@ class LaunchOrder(msgspec.Struct, frozen=True):
     main_file: str | None = None
     main_package: str | None = None
     test_hook: str | None = None
+    is_of_test: bool = False
     entry: str | None = None
     imports_entry: bool = False
     supervision: Supervision | None = None
@@ -176,6 +179,7 @@ def _complete_order(order: LaunchOrder, place: MemberPlace, starting: Starting) 
         main_file=getattr(main, "__file__", None),
         main_package=getattr(main, "__package__", None),
         test_hook=test_hook,
+        is_of_test=has_test_runner(),
         entry=entry_module(),
     )
 

@@ -97,7 +97,7 @@ class Facts:
         given: the role that RAFTHTTP_ROLE, the pytest fixture or `rafthttp worker` has set.
         guesses: count only if no role is given.
         workers: the argument `workers` or RAFTHTTP_WORKERS; None if neither is set.
-        data_dir: is empty if the node has no data directory.
+        data_dir: is empty unless the user has named a data directory.
         has_members: whether the node has a list of members.
         is_reserved: whether `rafthttp member` has reserved the node's directory.
         finds_member: whether a member process of the node runs on this host.

@@ -8,6 +8,7 @@ anywhere.
 from __future__ import annotations
 
 import asyncio
+import codecs
 import logging
 import os
 import re
@@ -36,6 +37,11 @@ _log: Final = logging.getLogger("rafthttp.node")
 
 NO_ADDRESS: Final = ServerAddress("localhost:1")
 """The configuration has this placeholder for a node that runs alone without an address."""
+
+_MEMBERS_IN_ENV_FILE: Final = re.compile(
+    r"""(?im)^[ \t]*(export[ \t]+)?['"]?RAFTHTTP_MEMBERS['"]?[ \t]*=[ \t]*"""
+    r"""(['"]\s*)?(\[[\[\s'"]*)?[\w$:]"""
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +75,11 @@ class NodeSettings:
     def named_dir(self) -> Path | None:
         """The data directory, unless it is the default."""
         return None if self.has_default_dir else self.data_dir
+
+    @property
+    def is_on_loopback(self) -> bool:
+        """Whether all members are on this machine."""
+        return all(_is_local(member, trust=()) for member in self.members or ())
 
     @classmethod
     def parse(
@@ -166,11 +177,8 @@ class NodeSettings:
                 " StateMachine. Remove the setting, or write an FSM, whose commands are bytes"
             )
         if not self.members:
-            if "RAFTHTTP_MEMBERS" not in os.environ:
-                _warn_of_env_file()
             return
-        is_on_loopback = all(_is_local(member, trust=()) for member in self.members)
-        if not (CAN_FLUSH_DIRECTORIES or is_on_loopback):
+        if not (CAN_FLUSH_DIRECTORIES or self.is_on_loopback):
             raise ConfigError(
                 "a member of a cluster with other machines cannot run on Windows, where its data"
                 " may not survive a power loss. Run the members on Linux, or in WSL. Without"
@@ -229,20 +237,22 @@ async def open_identity(
     return identity
 
 
-def _warn_of_env_file() -> None:
-    """Warn if the list of members is only in `.env`, which pydantic-settings does not export."""
-    with suppress(OSError):
-        path = Path(".env")
-        if path.is_file() and re.search(
-            r"(?m)^ *(export )?RAFTHTTP_MEMBERS *= *['\"]?[\w\[]",
-            path.read_text("utf-8-sig", "replace"),
-        ):
-            _log.warning(
-                "%s has RAFTHTTP_MEMBERS, but the environment has not, so this node runs alone. To"
-                " use the file, call load_dotenv() in the module of the node. Without `rafthttp"
-                " member`, uvicorn's --env-file .env works too",
-                path.absolute(),
-            )
+def refuse_unread_env_file(*directories: Path) -> None:
+    """Raise `ConfigError` if the members are only in `.env`, as pydantic-settings leaves them."""
+    if "RAFTHTTP_MEMBERS" in os.environ:
+        return
+    for path in (directory / ".env" for directory in directories):
+        with suppress(OSError):
+            content = path.read_bytes() if path.is_file() else b""
+            is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+            text = content.decode("utf-16" if is_utf_16 else "utf-8-sig", "replace")
+            if _MEMBERS_IN_ENV_FILE.search(text):
+                raise ConfigError(
+                    f"{path.absolute()} has RAFTHTTP_MEMBERS, but the environment has not, so this"
+                    " node would run alone. To use the file, call load_dotenv() in the module of"
+                    " the node. Without `rafthttp member`, uvicorn's --env-file .env works too. To"
+                    " run alone, export an empty RAFTHTTP_MEMBERS"
+                )
 
 
 def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:

@@ -59,10 +59,10 @@ _LETTERS_FOR_TYPOS: Final = (3, 7)
 
 def refuse_misspelt_variables() -> None:
     """Raise `ConfigError` if the environment has a variable that nearly is one of ours."""
-    for name in list(os.environ):
-        if (meant := _find_meant(name)) is not None and os.environ.get(name, "").strip():
+    for given in list(os.environ):
+        if (meant := _find_meant(given)) is not None and os.environ.get(given, "").strip():
             raise ConfigError(
-                f"the environment has the variable {name!a}, which raft-http would ignore. Rename"
+                f"the environment has the variable {given!a}, which raft-http would ignore. Rename"
                 f" it to {meant}, or unset it"
             )
 

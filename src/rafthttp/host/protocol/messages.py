@@ -183,6 +183,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
     Attributes:
         directory: the directory with the member's socket; None until the node is imported.
         data_dir: is sent with `directory`, unless the state is kept in memory.
+        has_default_dir: see `NodeSettings`.
         is_beside_server: whether a web server runs the member of this place.
         failure: why the process does not start.
         is_serving: whether it can be attached to.
@@ -207,6 +208,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
 
     directory: bytes | None = None
     data_dir: bytes | None = None
+    has_default_dir: bool = False
     is_beside_server: bool = False
     failure: str | None = None
     is_serving: bool = False

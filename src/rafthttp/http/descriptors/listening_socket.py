@@ -13,7 +13,7 @@ import socket
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from rafthttp.interpreter.references import find_instances
 
@@ -52,27 +52,9 @@ class Listening:
         return self.descriptor >= 0
 
 
-class ServedSocket(NamedTuple):
-    """A socket that listens, or is bound in order to. It is equal in all workers of one server.
-
-    Attributes:
-        address: Its `HOST:PORT`, or its path.
-        inode: Tells it from an earlier socket with this address. It is 0 if each worker may have
-            a socket of its own, or if the system numbers no sockets.
-    """
-
-    address: str
-    inode: int
-
-
 def served_addresses() -> set[str]:
     """Return the addresses of this process's sockets that listen, or are bound in order to."""
-    return {served.address for served in served_sockets()}
-
-
-def served_sockets() -> set[ServedSocket]:
-    """Return this process's sockets that listen, or are bound in order to."""
-    found: set[ServedSocket] = set()
+    found: set[str] = set()
     for descriptor in _descriptors():
         with suppress(OSError, ValueError), borrowed(descriptor) as opened:
             name = opened.getsockname()
@@ -82,17 +64,10 @@ def served_sockets() -> set[ServedSocket]:
                 opened.getpeername()
                 continue  # it is a connection
             if has_port(opened, None) and name[1]:
-                inode = 0 if _may_share_port(opened) else os.fstat(descriptor).st_ino
-                found.add(ServedSocket(f"{name[0]}:{name[1]}", inode))
+                found.add(f"{name[0]}:{name[1]}")
             elif name and isinstance(name, str):
-                found.add(ServedSocket(name, os.fstat(descriptor).st_ino))
+                found.add(name)
     return found
-
-
-def _may_share_port(opened: socket.socket) -> bool:
-    """Return whether other sockets may listen at the same address. On Windows, any may."""
-    option = getattr(socket, "SO_REUSEPORT", None)
-    return option is None or bool(opened.getsockopt(socket.SOL_SOCKET, option))
 
 
 def _descriptors() -> list[int]:

@@ -75,8 +75,8 @@ class AutomaticMember(HostMember):
         )  # such workers run the jobs
         return {messages.LOG: self._serve_log}
 
-    def _report_start(self, predecessor: Welcome | None) -> None:
-        super()._report_start(predecessor)
+    def _report_start(self) -> None:
+        super()._report_start()
         missing = sorted({*self._order.jobs} - {*self._node.job.names})
         if missing and not self._first_hello.has_copy:
             _log.error(

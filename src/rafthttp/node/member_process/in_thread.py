@@ -32,6 +32,7 @@ from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
 from rafthttp.support.thread_loop import new_thread_loop
+from rafthttp.support.variables import refuse_misspelt_variables
 from rafthttp.system import HAS_MEMBER_PROCESS
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -92,6 +93,7 @@ class MemberThread:
 
         Raises:
             RuntimeError: the node is in such a block, or was started in another way.
+            ConfigError: no test is known to run, and the block would ignore the node's settings.
         """
         with self._get_mutex():
             if self._is_in_block or (
@@ -101,8 +103,8 @@ class MemberThread:
                     "this node is running, and `with node:` would end its state. Use one block at a"
                     " time, and none beside `async with node:` or the lifespan of an application"
                 )
+            self._refuse_real_settings()
             self._stop_member()
-            self._warn_of_ignored_settings()
             self._start_member("it has entered `with node:`", is_asked=given_role() is not None)
             self._is_in_block = True
 
@@ -157,26 +159,23 @@ class MemberThread:
         if cleanup is not None:
             cleanup.close()
 
-    def _warn_of_ignored_settings(self) -> None:
+    def _refuse_real_settings(self) -> None:
         if given_role() is ProcessRole.TEST or has_test_runner():
             return
-        try:
-            settings = self._node.process.host.meeting_settings()
-        except ConfigError:
-            ignored = ["settings"]
-        else:
-            values = {
-                "members": settings.members,
-                "data_dir": settings.data_dir,
-                "log_store": self._node.process.runner.arguments.stores,
-            }
-            ignored = [name for name, value in values.items() if value]
+        refuse_misspelt_variables()
+        host = self._node.process.host
+        settings = host.meeting_settings()
+        values = {
+            "members": settings.members,
+            "data_dir": settings.named_dir,
+            "log_store": host.has_own_stores,
+        }
+        ignored = [name for name, value in values.items() if value]
         if ignored:
-            _log.warning(
-                "`with node:` is for tests, and ignores this node's %s: the member runs alone, and"
-                " its state is lost when the block ends. Write `with node.in_thread():` for a real"
-                " member, or set RAFTHTTP_ROLE=test if this is a test",
-                " and ".join(ignored),
+            raise ConfigError(
+                f"`with node:` is for tests, and would ignore this node's {' and '.join(ignored)},"
+                " and lose its state when the block ends. Write `with node.in_thread():` for a real"
+                " member, or set RAFTHTTP_ROLE=test if this is a test"
             )
 
     async def _open_parts(self, stack: AsyncExitStack) -> None:

@@ -103,7 +103,6 @@ class HostMember(ABC):
         self._node = node
         self._order = order
         self._first_hello = order.hello
-        node.process.host.default_dir.is_served = True
         self._settings = node.process.host.settings()
         self._place = node.process.host.place()
         self._code = LoadedCode(order.hello, began, node.job.modules())

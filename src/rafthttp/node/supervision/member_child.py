@@ -102,7 +102,9 @@ class MemberChild:
         if directory is None:
             return None
         return MemberPlace(
-            _decode_path(directory), None if data_dir is None else _decode_path(data_dir)
+            _decode_path(directory),
+            None if data_dir is None else _decode_path(data_dir),
+            self.report.has_default_dir,
         )
 
     def begin(self) -> None:

@@ -66,7 +66,7 @@ class ReservationLock:
                     self._is_confirmed = False
                     self._previous = previous
                     self._write(jobs_in_workers=(previous or self.reservation).jobs_in_workers)
-                    is_new_on_disk = previous is None and place.data_dir is not None
+                    is_new_on_disk = previous is None and place.keeps_reservation
                     if is_new_on_disk and not self._is_standalone:
                         _log.warning(_RESERVED_WARNING, place.reservation_file)
                     return True

@@ -59,6 +59,7 @@ class ThreadedMember:
                 "this node is running. Use one block of `node.in_thread()` at a time, and none"
                 " beside `with node:`, `async with node:` or the lifespan of an application"
             )
+        self._node.process.host.default_dir.is_served = True
         self._passed = PassedSockets(self._node)
         self._thread = LoopThread(self._open_parts, new_thread_loop)
         with ShortTraceback(RaftHttpError):

@@ -1,0 +1,109 @@
+"""Which application a node belongs to, in terms that all its processes and releases share."""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from types import FrameType
+from typing import Final
+
+from rafthttp.host.place.origin import MAIN_NAMES
+from rafthttp.interpreter.frames import callers, module_of, read_variable
+from rafthttp.member.linked_names import list_linked_names
+from rafthttp.system import HAS_MEMBER_PROCESS
+
+_COUNT_VARIABLE: Final = "__rafthttp_owned_nodes__"
+"""The variable in which a module counts the nodes that its import has created, also in calls."""
+
+
+@dataclass(frozen=True)
+class SourceFile:
+    """A file of the application: as Python has found it, and with its links resolved just then."""
+
+    given: Path
+    real: Path
+
+    @classmethod
+    def of(cls, frame: FrameType) -> SourceFile:
+        """Return the file of a frame, or a stand-in if it has none that lasts."""
+        name = frame.f_globals.get("__file__") or module_of(frame)
+        if getattr(sys, "frozen", False):  # each start may unpack the code elsewhere
+            name = os.path.join(sys.executable, module_of(frame))
+        return cls(Path(os.path.abspath(name)), Path(os.path.realpath(name)))
+
+    @cached_property
+    def names(self) -> tuple[Path, ...]:
+        """The names of the file through links, and then its real path."""
+        linked = list_linked_names(self.real, self.given) if HAS_MEMBER_PROCESS else []
+        return (*linked, self.real)
+
+
+@dataclass(frozen=True)
+class Application:
+    """The code that owns a node.
+
+    Attributes:
+        file: This file has asked for the node. Two applications may share a function that creates
+            their nodes, so it is the outermost caller that is no web server or other library.
+        node_key: This tells the nodes of that file apart.
+        is_top_level: Whether every process that imports the application has this node.
+        creator: This file has called `Node`.
+    """
+
+    file: SourceFile
+    node_key: str
+    is_top_level: bool
+    creator: SourceFile
+
+    @classmethod
+    def note(cls, node: object, description: str) -> Application | None:
+        """Return the owner of a node, whose constructor calls this, or None for this library.
+
+        `description` tells the nodes of one function apart.
+        """
+        frames = (frame for frame in callers() if not _is_of_constructor(frame, node))
+        creator = next(frames)
+        if module_of(creator).startswith("rafthttp."):
+            return None
+        owner = creator
+        for caller in frames:
+            if _is_module(owner) or not _is_same_program(owner, caller):
+                break
+            owner = caller
+        node_key = f"{owner.f_code.co_qualname} {description}"
+        has_file = os.path.isabs(owner.f_globals.get("__file__") or "")
+        if has_file and _is_module(owner):
+            number = owner.f_globals.get(_COUNT_VARIABLE, -1) + 1
+            owner.f_globals[_COUNT_VARIABLE] = number
+            node_key = str(number)
+        is_top_level = has_file and (_is_module(creator) or _is_import(owner))
+        return cls(SourceFile.of(owner), node_key, is_top_level, SourceFile.of(creator))
+
+
+def _is_of_constructor(frame: FrameType, node: object) -> bool:
+    module = module_of(frame)
+    if module in (__name__, "typing") or module.startswith("rafthttp.interpreter."):
+        return True
+    return frame.f_code.co_name == "__init__" and read_variable(frame, "self") is node
+
+
+def _is_module(frame: FrameType) -> bool:
+    return frame.f_code.co_name == "<module>"
+
+
+def _is_import(frame: FrameType) -> bool:
+    return _is_module(frame) and module_of(frame) not in MAIN_NAMES
+
+
+def _is_same_program(frame: FrameType, caller: FrameType) -> bool:
+    """Return whether a caller is code of the application, and not a server that loads it."""
+    package = module_of(caller).partition(".")[0]
+    if _is_import(caller) or package == module_of(frame).partition(".")[0]:
+        return True
+    directories = Path(caller.f_globals.get("__file__") or "").parts
+    is_installed = not {"site-packages", "dist-packages"}.isdisjoint(directories)
+    is_library = is_installed or package == "rafthttp" or package in sys.stdlib_module_names
+    return bool(directories) and not is_library

@@ -1,0 +1,256 @@
+"""A node without settings keeps its data, and no program of its application gets other data."""
+
+import re
+import shutil
+import urllib.request
+
+import pytest
+
+from harness.pages import Terminal
+from harness.waiting import wait_until
+
+pytestmark = pytest.mark.process
+
+STATE = """
+from rafthttp import Client, Node, StateMachine, command
+
+class Count(StateMachine):
+    n: int
+
+    @command
+    def up(self) -> int:
+        self.n += 1
+        return self.n
+
+def serve(node):
+    from starlette.applications import Starlette
+    from starlette.responses import JSONResponse
+    from starlette.routing import Route
+
+    async def up(request):
+        return JSONResponse(await node.call(Count.up))
+
+    return node.mount(Starlette(routes=[Route("/", up)]))
+
+def create():
+    return serve(Node(Count))
+
+def make_node():
+    return Node(Count)
+
+async def count(node):
+    async with node:
+        print(await node.call(Count.up))
+"""
+FILES = {
+    "state": STATE,
+    "shop": "from state import *\nnode = Node(Count)\nother = Node(Count)\napp = serve(node)",
+    "factory": "import state\ndef create(): return state.create()\ndef second(): return create()",
+    "made": "from state import *\nnode = make_node()\napp = serve(node)",
+    "site_wsgi": """
+from state import *
+node = Node(Count)
+client = Client(node)
+def view(environ, start_response):
+    start_response("200 OK", [])
+    return [b"%d" % client.call(Count.up)]
+app = node.wsgi(view)
+""",
+    "cron": """
+import asyncio, pkgutil, state, sys
+asyncio.run(state.count(pkgutil.resolve_name(sys.argv[1])))
+""",
+    "call": "from shop import *\nwith Client(node) as client: print(client.call(Count.up))",
+    "scratch": """
+import asyncio
+from state import *
+async def main(): await count(Node(Count))
+asyncio.run(main())
+""",
+    "test_shop": """
+import unittest
+from starlette.testclient import TestClient
+from shop import app
+class Test(unittest.TestCase):
+    def test(self):
+        with TestClient(app) as client:
+            assert client.get("/").json() == 1
+if __name__ == "__main__":
+    Test().test()
+""",
+    "block": "from shop import *\nwith node, Client(node) as client: print(client.call(Count.up))",
+}
+GUNICORN = "gunicorn -b 127.0.0.1:8000"
+SUPERVISED = "rafthttp member shop:node -- uvicorn shop:app"
+CRON = "python cron.py shop:node"
+NAMED = re.compile(r"keeps this node's data in (\S+)\. ")
+
+
+@pytest.fixture
+def terminal(tmp_path):
+    (release := tmp_path / "releases/1").mkdir(parents=True)
+    for name, text in FILES.items():
+        (release / f"{name}.py").write_text(text)
+    with Terminal(release) as terminal:
+        yield terminal
+
+
+def count(terminal, server):
+    """Start a server, and return its first count and the directory that it names."""
+    running = terminal.start(server)
+    terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(terminal.local("http://127.0.0.1:8000/")) as response:
+        number = int(response.read())
+    directory = wait_until(lambda: NAMED.search(running.output()))[1]
+    running.stop()
+    return number, directory
+
+
+def run(terminal, command, exit_code=0):
+    return terminal.run(f"$ ({command})", exit_code=exit_code)
+
+
+def first_line(terminal, command):
+    return run(terminal, command).splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    "servers",
+    [
+        ("uvicorn shop:app", SUPERVISED, "RAFTHTTP_WORKERS=1 uvicorn shop:app --workers 2"),
+        (
+            f"{GUNICORN} -w 2 site_wsgi:app",
+            f"rafthttp member site_wsgi -- {GUNICORN} site_wsgi:app",
+            f"{GUNICORN} --preload site_wsgi:app",
+        ),
+        (
+            "uvicorn --factory factory:create",
+            f"{GUNICORN} -k uvicorn.workers.UvicornWorker 'factory:create()'",
+        ),
+    ],
+    ids=["ASGI", "WSGI", "factory"],
+)
+def test_each_way_to_serve_an_application_goes_on_in_one_named_directory(terminal, servers):
+    numbers, directories = zip(*(count(terminal, server) for server in servers), strict=True)
+    assert numbers == (1, 2, 3)[: len(servers)]
+    assert len(set(directories)) == 1
+
+
+def test_applications_that_share_a_factory_have_their_own_data(terminal):
+    for target in ("state:create", "factory:create", "factory:second"):
+        assert count(terminal, f"uvicorn --factory {target}")[0] == 1
+
+
+def test_each_node_has_its_own_data(terminal):
+    shutil.copy(terminal.directory / "made.py", terminal.directory / "twin.py")
+    for target in ("shop:node", "shop:other", "made:node", "twin:node"):
+        assert first_line(terminal, f"python cron.py {target}") == "1"
+    assert first_line(terminal, "python cron.py shop:other") == "2"
+
+
+def test_tests_and_the_nodes_of_a_scripts_functions_stay_in_memory(terminal):
+    assert first_line(terminal, CRON) == "1"
+    for runner in ("-m pytest -q -p no:schemathesis", "-m unittest", ""):
+        run(terminal, f"python {runner} test_shop.py")
+    for script in ("scratch.py", "scratch.py", "block.py"):
+        assert run(terminal, f"python {script}") == "1\n"
+    assert first_line(terminal, CRON) == "2"
+
+
+def deploy(link, release):
+    if not release.exists():
+        shutil.copytree(release.with_name("1"), release)
+    link.unlink(missing_ok=True)
+    link.symlink_to(release)
+
+
+@pytest.mark.parametrize(
+    ("link_name", "command"),
+    [
+        ("current", "cd {} && env -u PWD python cron.py shop:node"),  # as systemd starts it
+        ("releases/live", "cd {} && env -u PWD python cron.py shop:node"),
+        ("far/away/shop", "cd {} && python cron.py shop:node"),
+        ("far/away/shop", "cd / && PYTHONPATH={} python -m cron shop:node"),
+    ],
+)
+def test_a_release_behind_a_moved_link_finds_the_same_data(terminal, tmp_path, link_name, command):
+    (link := tmp_path / link_name).parent.mkdir(parents=True, exist_ok=True)
+    for number, release in enumerate("121", 1):
+        deploy(link, tmp_path / "releases" / release)
+        assert first_line(terminal, command.format(link)) == str(number)
+    assert first_line(terminal, command.format(tmp_path / "releases/2")) == "4"
+
+
+def test_a_release_that_has_got_data_of_its_own_before_the_link_is_refused(terminal, tmp_path):
+    deploy(tmp_path / "current", tmp_path / "releases/1")
+    old = NAMED.search(run(terminal, CRON))[1]
+    terminal.directory = shutil.copytree(terminal.directory, tmp_path / "releases/2")
+    new = NAMED.search(run(terminal, CRON))[1]
+    deploy(tmp_path / "current", terminal.directory)
+    assert f"both {old} and {new}" in run(terminal, CRON, 1)
+    shutil.rmtree(new)
+    assert first_line(terminal, CRON) == "2"
+
+
+@pytest.mark.parametrize("home", ["$PWD/shop.py", "relative"])
+def test_a_node_without_a_place_for_its_data_is_refused(terminal, home):
+    for command in (CRON, "timeout 60 rafthttp member shop:node"):
+        assert "Set RAFTHTTP_DATA_DIR" in run(terminal, f"XDG_STATE_HOME={home} {command}", 1)
+    assert first_line(terminal, f"XDG_STATE_HOME={home} RAFTHTTP_DATA_DIR=data {CRON}") == "1"
+
+
+@pytest.mark.parametrize("server", ["uvicorn shop:app", SUPERVISED])
+def test_a_script_with_other_data_than_the_running_member_is_refused(terminal, tmp_path, server):
+    settings = f"RAFTHTTP_DATA_DIR={tmp_path}/data RAFTHTTP_ADDRESS=127.0.0.1:8000"
+    settings += " RAFTHTTP_MEMBERS=127.0.0.1:8000"
+    running = terminal.start(f"{settings} {server}")
+    terminal.ready("127.0.0.1:8000")
+    for others in ("", "RAFTHTTP_DATA_DIR=wrong", f"XDG_STATE_HOME={tmp_path}/state"):
+        assert "Call `Client(node)`" in run(terminal, f"{others} {CRON}", 1)
+    assert first_line(terminal, f"{settings} python call.py") == "1"
+    assert first_line(terminal, "python cron.py shop:other") == "1"
+    assert first_line(terminal, f"RAFTHTTP_ROLE=member {CRON}") == "1"
+    running.stop()
+    assert first_line(terminal, CRON) == "2"
+
+
+def test_a_script_is_pointed_to_a_client_if_the_server_has_its_directory(terminal):
+    terminal.start("uvicorn shop:app").wait_for("keeps this node's data")
+    assert "`Client(node)`" in run(terminal, CRON, 1)
+
+
+def test_a_script_without_settings_reaches_the_member_of_the_default_directory(terminal):
+    terminal.start(SUPERVISED)
+    terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+    assert [first_line(terminal, command) for command in (CRON, "python call.py")] == ["1", "2"]
+
+
+def test_a_member_is_refused_while_writes_for_its_cluster_are_in_the_default_directory(terminal):
+    address = "RAFTHTTP_ADDRESS=127.0.0.1:8000"
+    directory = NAMED.search(run(terminal, f"{address} {CRON}"))[1]
+    command = f"{address} RAFTHTTP_MEMBERS=127.0.0.1:8000 RAFTHTTP_DATA_DIR={{}} {CRON}"
+    assert f"{directory} has writes that data lacks" in run(terminal, command.format("data"), 1)
+    assert first_line(terminal, command.format(directory)) == "2"
+
+
+def test_a_node_that_was_tried_without_settings_names_the_data_that_it_leaves(terminal):
+    directory = NAMED.search(run(terminal, CRON))[1]
+    assert f"earlier data stay in {directory}" in run(terminal, f"RAFTHTTP_DATA_DIR=data {CRON}")
+    assert run(terminal, f"RAFTHTTP_DATA_DIR=data {CRON}") == "2\n"
+
+
+@pytest.mark.parametrize("setting", ["RAFTHTTP_DATA_DIR=data", "RAFTHTTP_MEMBERS=127.0.0.1:8000"])
+def test_a_block_for_tests_refuses_to_ignore_real_settings(terminal, setting):
+    assert "Write `with node.in_thread():`" in run(terminal, f"{setting} python block.py", 1)
+    assert run(terminal, f"{setting} RAFTHTTP_ROLE=test python block.py") == "1\n"
+
+
+def test_members_that_are_only_in_an_env_file_are_refused_outside_of_tests(terminal):
+    (terminal.directory / ".env").write_text("RAFTHTTP_MEMBERS=127.0.0.1:1\n")
+    from_elsewhere = f"cd / && python {terminal.directory}/cron.py shop:node"
+    for command in (CRON, from_elsewhere, "timeout 60 rafthttp member shop:node"):
+        assert "call load_dotenv()" in run(terminal, command, 1)
+    assert first_line(terminal, f"RAFTHTTP_MEMBERS= {CRON}") == "1"
+    run(terminal, "python -m unittest test_shop.py")
+    terminal.start("rafthttp member --listen 127.0.0.1:8100").wait_for("URL for your settings")

@@ -35,8 +35,8 @@ def test_from_startproject_to_three_hosts() -> None:
         reader.run(develop)
         reader.run(sell)
         reader.interrupt(reader.servers[-1])
-        reader.run(develop)  # without a data directory, the booking is lost
-        assert '"owner": "bob"' in reader.enter("curl -d user=bob http://127.0.0.1:8000/seats/A1")
+        reader.run(develop)  # the default directory has kept the booking
+        assert '"owner": "ada"' in reader.enter("curl -d user=bob http://127.0.0.1:8000/seats/A1")
         reader.interrupt(reader.servers[-1])
 
         reader.enter(inline(PAGE, "rafthttp dev"))

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 from fastapi import FastAPI
 
@@ -19,7 +18,6 @@ from harness.raft.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, ServerID
-from rafthttp.admin import admin_app
 from rafthttp.member.membership import discovery as find_cluster
 from rafthttp.member.membership import member as membership
 from rafthttp.member.membership.formation import Stage
@@ -172,24 +170,6 @@ async def test_a_node_is_not_empty_before_a_cluster_without_a_leader_has_campaig
     now = asyncio.get_running_loop().time()
     assert node.introduction(now - seconds + 1).stage is Stage.STARTING
     assert node.introduction(now - seconds).stage is Stage.EMPTY
-
-
-@pytest.mark.slow
-async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(
-    hosts: Callable[[int], Hosts],
-) -> None:
-    two = hosts(2)
-    async with two.node(1) as n1:
-        async with two.node(2) as n2:
-            await until(lambda: is_whole([n1, n2]), "a cluster of two")
-        shutil.rmtree(two.disk(2))
-        async with two.node(2, members=0) as alone:
-            await until(lambda: alone.handler and alone.handler.conflict.text, "n1 dials it")
-            async with httpx.AsyncClient(transport=httpx.ASGITransport(admin_app(alone))) as http:
-                status = (await http.get("http://127.0.0.1/status")).json()
-            assert status["conflict"].startswith(f"n1 of cluster {n1.cluster_id} takes")
-            (shown,) = (await alone.overview()).servers
-            assert (shown.healthy, shown.reason) == (False, status["conflict"])
 
 
 @pytest.mark.slow

@@ -335,14 +335,13 @@ async def test_a_wiped_server_that_forms_another_cluster_captures_no_member_of_t
             patch.setattr(Raft, "refused_members", frozenset[str]())
             n1 = await servers.start("n1", "n1")
             await joined(n1)
-        await n1.apply(b"other cluster")
         await servers.nodes["n3"].apply(b"new")
         await servers.stop("n2")
         n2 = await servers.start("n2")
         await n2.read_index()
         assert n2.cluster_id == old_cluster != n1.cluster_id
         assert [server.id for server in n1.raft.get_configuration().configuration] == ["n1"]
-        await servers.holds("n1", [b"other cluster"])
+        await until(lambda: n1.raft.failure, "it stops for the cluster that calls it")
 
         await servers.stop("n1")
         shutil.rmtree(servers.data_dir("n1"))

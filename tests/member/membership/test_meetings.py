@@ -1,0 +1,372 @@
+"""Members of two clusters meet, on real sockets: one cluster serves on, and no write is lost."""
+
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+
+import httpx
+import pytest
+from starlette.applications import Starlette
+
+from harness.servers.in_process import served
+from harness.servers.ports import free_ports
+from harness.waiting import TIMEOUT_SECONDS, until
+from rafthttp import (
+    Config,
+    ConfigError,
+    Configuration,
+    Node,
+    Server,
+    ShutdownError,
+    StateMachine,
+    command,
+    recover_cluster,
+)
+from rafthttp.http import Administrator, dial_tcp
+from rafthttp.member.membership import discovery, meetings, member
+from rafthttp.raft import FileSnapshotStore, SqliteStore, restore_backup
+
+pytestmark = pytest.mark.slow
+
+ALL = (0, 1, 2)
+SECRET = 32 * "s"
+
+
+class Shop(StateMachine):
+    orders: list[str]
+
+    @command
+    def place(self, name: str) -> None:
+        self.orders.append(name)
+
+
+@pytest.fixture(autouse=True)
+def _short_pauses(monkeypatch):
+    monkeypatch.setattr(member, "EMPTY_SECONDS", 0.2)
+    monkeypatch.setattr(discovery, "PAUSE_SECONDS", 0.05)
+    monkeypatch.setattr(meetings, "PAUSE_SECONDS", 0.05)
+    monkeypatch.setattr(meetings, "ROUND_SECONDS", 0.2)
+
+
+class Hosts:
+    """Hosts with the same secret, each of which runs the shop and a job."""
+
+    def __init__(self, directory):
+        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(5)]
+        self.directories = [directory / f"host{host}" for host in range(5)]
+        self.secret_file = directory / "secret"
+        self.secret_file.write_text(SECRET)
+        self.secret_file.chmod(0o600)
+        self.nodes = {}
+        self.job_clusters = set()
+        self._running = {}
+
+    def node(self, host, listed, *, has_address=True):
+        node = Node(
+            Shop,
+            address=self.addresses[host] if has_address else None,
+            members=[self.addresses[other] for other in listed],
+            data_dir=self.directories[host],
+            secret_file=self.secret_file,
+            config=Config(heartbeat_timeout=0.3, election_timeout=0.3, leader_lease_timeout=0.2),
+        )
+
+        @node.job
+        async def note_cluster(lock):
+            self.job_clusters.add(node.cluster_id)
+            await asyncio.Event().wait()
+
+        return node
+
+    async def start(self, host, listed=ALL):
+        """Start a host. Without a list it has no settings, except for directory and secret."""
+        node = self.node(host, listed, has_address=bool(listed))
+        listener = socket.create_server(("127.0.0.1", int(self.addresses[host].split(":")[1])))
+        self._running[host] = AsyncExitStack()
+        await self._running[host].enter_async_context(served(node.mount(Starlette()), listener))
+        self.nodes[host] = node
+        return node
+
+    async def stop(self, *hosts):
+        for host in hosts:
+            del self.nodes[host]
+            await self._running.pop(host).aclose()
+
+    async def run_alone(self, host, *orders):
+        node = await self.start(host, ())
+        await until(lambda: node.cluster_id in self.job_clusters, "its job has run")
+        for order in orders:
+            await node.call(Shop.place, order)
+        await self.stop(host)
+
+    async def form(self, *hosts, order):
+        for host in hosts:
+            await self.start(host, hosts)
+        await self.are_one_cluster(*hosts)
+        await self.nodes[hosts[0]].call(Shop.place, order)
+        for host in hosts:
+            assert await self.orders(host) == [order]
+
+    async def are_one_cluster(self, *hosts):
+        def is_whole(node):
+            parts = node.process.running
+            voters = parts and parts.leader and parts.raft.get_configuration().configuration.voters
+            return {voter.address for voter in voters or ()} == {self.addresses[h] for h in hosts}
+
+        await until(lambda: all(is_whole(self.nodes[host]) for host in hosts), "one cluster")
+        assert len({self.nodes[host].cluster_id for host in hosts}) == 1
+
+    async def orders(self, host):
+        return (await self.nodes[host].read()).orders
+
+    def has_stopped(self, host):
+        return self.nodes[host].raft.failure is not None
+
+    async def refusal(self, host):
+        """Wait until a member stops, check that it serves nothing, and return its reason."""
+        await until(lambda: self.has_stopped(host), f"host {host} stops")
+        with pytest.raises(ShutdownError) as refused:
+            await self.nodes[host].call(Shop.place, "refused")
+        assert refused.value.outcome.name == "DEFINITE"
+        assert f"unchanged in {self.directories[host]}." in str(refused.value)
+        async with httpx.AsyncClient(base_url=f"http://{self.addresses[host]}/raft") as http:
+            for probe in ("/readyz", "/healthz"):
+                assert (await http.get(probe)).status_code == 503
+        return str(refused.value)
+
+    def move_aside(self, host):
+        self.directories[host].rename(self.directories[host].with_suffix(".old"))
+
+    async def recover(self, host):
+        with closing(SqliteStore.open(self.directories[host], None)) as store:
+            alone = Configuration((Server(store.node_id, self.addresses[host]),))
+            snapshots = FileSnapshotStore(self.directories[host] / "snapshots")
+            await recover_cluster(Config(store.node_id), Shop, store, snapshots, alone)
+
+    async def back_up(self, host):
+        path = self.secret_file.with_name("backup.tar.gz")
+        async with Administrator([SECRET], dial_tcp()) as administrator:
+            with path.open("wb") as file:
+                await administrator.backup(self.addresses[host], file, TIMEOUT_SECONDS)
+        return path
+
+    def restore(self, host, path):
+        server = Server(self.addresses[host], self.addresses[host])
+        directory = self.directories[host]
+        with closing(SqliteStore.open(directory, server.id)) as store, path.open("rb") as file:
+            restore_backup(file, store, FileSnapshotStore(directory / "snapshots"), server)
+
+
+@asynccontextmanager
+async def hosts_in(directory):
+    hosts = Hosts(directory)
+    try:
+        yield hosts
+    finally:
+        await hosts.stop(*hosts.nodes)
+
+
+# -- members that ran alone
+
+
+async def test_members_that_ran_alone_and_stored_nothing_form_one_cluster(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        for host in ALL:
+            await hosts.run_alone(host)
+        for host in ALL:  # the first meets the others while it serves, and they meet it at a start
+            await hosts.start(host)
+        await hosts.are_one_cluster(*ALL)
+        await hosts.nodes[0].call(Shop.place, "tea")
+        assert await hosts.orders(2) == ["tea"]
+        kept = [path for host in ALL for path in hosts.directories[host].glob("alone-*/raft.db")]
+        # The last may find the others empty, and take them in.
+        assert len(kept) >= 2
+        assert all(node.job._shared is not None for node in hosts.nodes.values())
+        await until(lambda: hosts.nodes[0].cluster_id in hosts.job_clusters, "the job runs again")
+
+
+@pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (1, 2, 0)])
+async def test_a_member_with_data_takes_in_those_that_stored_nothing(tmp_path, order):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.run_alone(0, "tea")
+        await hosts.run_alone(1)
+        await hosts.run_alone(2)
+        for host in order:
+            await hosts.start(host)
+        await hosts.are_one_cluster(*ALL)
+        assert await hosts.orders(2) == ["tea"]
+
+
+async def test_a_founder_without_data_keeps_its_cluster_beside_new_members(tmp_path):
+    """Its log index goes on, and with it the fencing tokens of its locks."""
+    async with hosts_in(tmp_path) as hosts:
+        founder = await hosts.start(0, [0])
+        await hosts.are_one_cluster(0)
+        cluster_id = founder.cluster_id
+        await hosts.stop(0)
+        for host in ALL:
+            await hosts.start(host)
+        await hosts.are_one_cluster(*ALL)
+        assert hosts.nodes[2].cluster_id == cluster_id
+
+
+async def test_of_two_members_with_data_one_stops_and_the_operator_can_choose_it(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.run_alone(0, "order of 0")
+        await hosts.run_alone(1, "order of 1")
+        await hosts.start(0, [0, 1])
+        await hosts.start(1, [0, 1])
+        (loser,) = await until(lambda: list(filter(hosts.has_stopped, (0, 1))), "one stops")
+        winner = 1 - loser
+        assert "has data, too" in await hosts.refusal(loser)
+        assert await hosts.orders(winner) == [f"order of {winner}"]
+
+        await hosts.stop(0, 1)
+        hosts.move_aside(winner)
+        await hosts.start(0, [0, 1])
+        await hosts.start(1, [0, 1])
+        await hosts.are_one_cluster(0, 1)
+        assert await hosts.orders(winner) == [f"order of {loser}"]
+
+
+async def test_a_member_without_a_list_stops_for_the_cluster_that_calls_it(tmp_path, monkeypatch):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(0, 1, 2)
+        hosts.move_aside(2)
+        await hosts.run_alone(2, "cups")
+        await hosts.start(2, ())
+        await hosts.start(0)
+        await hosts.start(1)
+        assert "has several members" in await hosts.refusal(2)
+        assert await hosts.orders(0) == ["tea"]
+
+        # A supervisor starts it again. It must not take writes until the next call comes.
+        await hosts.stop(2)
+        monkeypatch.setattr(meetings.Meetings, "answer", answer_only_callers_of(hosts.nodes))
+        await hosts.start(2, ())
+        assert hosts.has_stopped(2)
+
+
+def answer_only_callers_of(nodes):
+    """Return `Meetings.answer` for the members that run now. Later ones cannot be called."""
+    answer = meetings.Meetings.answer
+    running = [node.process.running.meetings for node in nodes.values()]
+
+    async def answer_if_running(self, body):
+        return await answer(self, body if self in running else b"")
+
+    return answer_if_running
+
+
+async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(2)
+        hosts.move_aside(2)
+        await hosts.start(2, ())
+        assert "RAFTHTTP_MEMBERS" in await hosts.refusal(2)
+        await hosts.stop(2)
+        await hosts.start(2)
+        await hosts.are_one_cluster(*ALL)
+        assert await hosts.orders(2) == ["tea"]
+
+
+async def test_of_two_clusters_that_list_each_other_one_stops(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(0, 1, order="tea")
+        await hosts.form(2, 3, order="cups")
+        for host in range(4):
+            await hosts.stop(host)
+            await hosts.start(host, range(4))
+        await until(lambda: sum(map(hosts.has_stopped, range(4))) == 2, "one cluster stops")
+        losers, winner, order = ((0, 1), 2, "cups") if hosts.has_stopped(0) else ((2, 3), 0, "tea")
+        for loser in losers:
+            await hosts.refusal(loser)
+        assert await hosts.orders(winner) == [order]
+
+
+async def test_a_new_node_with_an_address_and_a_directory_needs_a_list(tmp_path):
+    hosts = Hosts(tmp_path)
+    with pytest.raises(ConfigError, match=r"Set RAFTHTTP_MEMBERS .* lists only itself"):
+        await hosts.node(0, ()).start()
+    async with hosts.node(1, (), has_address=False) as node:
+        await node.call(Shop.place, "tea")
+    async with hosts.node(1, ()) as node:  # it is not new
+        assert (await node.read()).orders == ["tea"]
+
+
+# -- recoveries and restores
+
+
+async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writes(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(0)
+        await hosts.nodes[1].call(Shop.place, "cups")
+        await hosts.recover(0)
+        recovered = await hosts.start(0)
+        for host in (1, 2):
+            assert "has replaced this one" in await hosts.refusal(host)
+        await recovered.call(Shop.place, "after the recovery")
+        assert await hosts.orders(0) == ["tea", "after the recovery"]
+
+        await hosts.stop(*ALL)  # the steps of the message
+        hosts.move_aside(0)
+        for host in ALL:
+            await hosts.start(host)
+        await hosts.are_one_cluster(*ALL)
+        assert await hosts.orders(0) == ["tea", "cups"]
+
+
+async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(*ALL)
+        await hosts.recover(0)
+        hosts.move_aside(1)
+        await hosts.start(0, [0, 1])
+        joined = await hosts.start(1, [0, 1])
+        await hosts.are_one_cluster(0, 1)
+        await until(lambda: joined.process.running.membership.notes.replacement.time_ns)
+        await hosts.stop(0, 1)
+        await hosts.start(1, [0, 1])
+        await hosts.start(2)
+        assert "has replaced this one" in await hosts.refusal(2)
+        assert not hosts.has_stopped(1)
+
+
+async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        backup = await hosts.back_up(0)
+        await hosts.stop(*ALL)
+        hosts.move_aside(0)
+        hosts.restore(0, backup)
+        await hosts.start(0, [0])
+        for host in (1, 2):
+            await hosts.start(host)
+        for host in (1, 2):
+            assert "has replaced this one" in await hosts.refusal(host)
+        assert await hosts.orders(0) == ["tea"]
+
+
+@pytest.mark.parametrize("copy", ["restored", "restored, with the list", "recovered"])
+async def test_a_copy_at_another_address_stops_no_live_member(tmp_path, monkeypatch, copy):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        if copy == "recovered":
+            await hosts.stop(2)
+            hosts.directories[2].rename(hosts.directories[3])
+            await hosts.recover(3)
+        else:
+            hosts.restore(3, await hosts.back_up(0))
+        trial = await hosts.start(3, () if copy == "restored" else (0, 1, 3))
+        if copy == "restored, with the list":
+            await until(lambda: "was restored from a backup" in (trial.join_error or ""))
+        else:
+            assert await hosts.orders(3) == ["tea"]
+        if copy == "recovered":
+            await until(lambda: hosts.nodes[0].handler.conflict.text, "they have met")
+        await hosts.nodes[0].call(Shop.place, "cups")
+        assert await hosts.orders(1) == ["tea", "cups"]
+        assert not hosts.has_stopped(3)

@@ -60,10 +60,12 @@ def make_authority(
     begins: float = -1000 * DAY,
     ends: float = 1000 * DAY,
     renews: Issued | None = None,
+    has_key_usage: bool = True,
 ) -> Issued:
     """Return a root, or an intermediate authority. Times are seconds from now."""
     key = ec.generate_private_key(ec.SECP256R1()) if renews is None else renews.key
-    extensions = [x509.BasicConstraints(ca=True, path_length=None), _SIGNS_CERTIFICATES]
+    usage = [_SIGNS_CERTIFICATES] if has_key_usage else []
+    extensions = [x509.BasicConstraints(ca=True, path_length=None), *usage]
     return _sign(name, key, issuer, begins, ends, extensions)
 
 
@@ -75,10 +77,9 @@ def issue(
     ends: float = 365 * DAY,
     uses: Sequence[x509.ObjectIdentifier] = (SERVER, CLIENT),
 ) -> Issued:
-    """Return a certificate for an IP address. Times are seconds from now."""
-    extensions: list[x509.ExtensionType] = [
-        x509.SubjectAlternativeName([x509.IPAddress(ip_address(host))])
-    ]
+    """Return a certificate for an IPv4 address or a name. Times are seconds from now."""
+    name = x509.IPAddress(ip_address(host)) if host[-1].isdigit() else x509.DNSName(host)
+    extensions: list[x509.ExtensionType] = [x509.SubjectAlternativeName([name])]
     if uses:
         extensions.append(x509.ExtendedKeyUsage(uses))
     return _sign(host, ec.generate_private_key(ec.SECP256R1()), issuer, begins, ends, extensions)

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from harness.pages import ROOT
 from harness.processes.program import Program
+from harness.servers.certificates import issue, make_authority
 
 FILES = ROOT / "deploy/helm/files"
 
@@ -419,6 +420,23 @@ def test_a_certificate_that_cannot_work_stops_all_but_a_maintenance(
 def test_the_check_names_a_key_that_does_not_fit(hooks, tmp_path):
     trustme.CA().private_key_pem.write_to_path(write_tls_secret(tmp_path) / "tls.key")
     assert "the key must fit" in Model(hooks, 3, "tls").check(3, tls_directory=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("passphrase", "fault"),
+    [(None, None), (b"open up", "tls.key is encrypted, and must have no passphrase.")],
+)
+def test_the_check_judges_files_as_members_do(hooks, tmp_path, passphrase, fault):
+    intermediate = make_authority("intermediate", make_authority(), has_key_usage=False)
+    own = issue(intermediate, HOSTS[0])
+    encryption = serialization.NoEncryption()
+    if passphrase:
+        encryption = serialization.BestAvailableEncryption(passphrase)
+    form = (serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    (tmp_path / "ca.crt").write_bytes(intermediate.pem)
+    (tmp_path / "tls.crt").write_bytes(own.chain_pem)
+    (tmp_path / "tls.key").write_bytes(own.key.private_bytes(*form))
+    assert hooks.certificate.find_fault(tmp_path, [HOSTS[0], f"{HOSTS[0]}."]) == fault
 
 
 def test_the_job_gives_up_and_says_what_it_waited_for(hooks, monkeypatch):

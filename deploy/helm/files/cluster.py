@@ -18,6 +18,8 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final
 
+from certificate import VERIFY_FLAGS
+
 PORT: Final = 8101
 CONTAINER: Final = "member"  # a service mesh may put its own container first
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -258,8 +260,8 @@ def parse_status(output: str, errors: str) -> Status:
 
 def _send(method: str, path: str, body: object) -> tuple[int, bytes]:
     context = ssl.create_default_context(cafile=_ACCOUNT / "ca.crt")
-    # Python 3.13 would refuse the authorities of many clusters, which lack a key identifier.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # Python 3.13's own flags refuse many clusters' authorities, which lack a key identifier.
+    context.verify_flags = VERIFY_FLAGS
     host = os.environ["KUBERNETES_SERVICE_HOST"]
     port = int(os.environ["KUBERNETES_SERVICE_PORT"])
     token = (_ACCOUNT / "token").read_text().strip()

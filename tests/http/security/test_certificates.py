@@ -1,6 +1,7 @@
 """The dates of a certificate, and the authorities whose end would make its handshakes fail."""
 
 import random
+import ssl
 import time
 from dataclasses import replace
 
@@ -60,8 +61,11 @@ def test_the_reported_dates_are_valid_exactly_if_a_handshake_works(tmp_path, see
         make_authority("unused", ends=end()),
     ]
     trusted = [root, *choices.sample(others, choices.randint(0, 3))]
+    intermediate = make_authority("intermediate", root, ends=end())
+    issuer = choices.choice([root, intermediate])
+    if issuer is intermediate:
+        trusted = choices.choice([trusted, [*trusted, intermediate], [intermediate]])
     choices.shuffle(trusted)
-    issuer = choices.choice([root, make_authority("intermediate", root, ends=end())])
     files = TLSFiles(**write_files(tmp_path, issue(issuer), trusted))
     loaded, _ = files_in_use(files)
     is_valid = loaded.find_authority_validity(time.time()).includes(time.time())
@@ -74,6 +78,30 @@ def test_an_intermediate_that_ends_first_is_the_reported_authority(tmp_path):
     unused = make_authority("unused", ends=DAY)
     loaded, _ = files_in_use(TLSFiles(**write_files(tmp_path, issue(intermediate), [unused, root])))
     assert loaded.find_authority_validity(time.time()).ends_at == intermediate.ends_at
+
+
+def test_the_first_trusted_authority_ends_the_chain(tmp_path):
+    earlier = make_authority("earlier", ends=DAY)
+    root = make_authority("root", ends=YEAR)
+    cross_signed = make_authority("root", earlier, ends=2 * YEAR, renews=root)
+    files = TLSFiles(**write_files(tmp_path, issue(root), [root, cross_signed, earlier]))
+    assert files_in_use(files)[0].find_authority_validity(time.time()).ends_at >= root.ends_at
+
+
+def test_an_issuer_is_known_by_its_name_in_any_spelling(tmp_path):
+    root = make_authority("our root", ends=5 * DAY)
+    own = issue(make_authority("Our  ROOT", renews=root))
+    files = TLSFiles(**write_files(tmp_path, own, [root, make_authority("unused")]))
+    assert find_refusing_side(files, files) is None
+    assert files_in_use(files)[0].find_authority_validity(time.time()).ends_at == root.ends_at
+
+
+def test_a_name_is_the_same_in_each_type_of_string():
+    (read,) = read_certificates(make_authority("root").pem)
+    printable = read.der.replace(b"\x0c\x04root", b"\x13\x04root")
+    assert printable != read.der
+    (other,) = read_certificates(ssl.DER_cert_to_PEM_cert(printable).encode())
+    assert read.names_as_issuer(other)
 
 
 def test_an_expired_cross_signature_of_a_root_of_the_system_does_no_harm(tmp_path, monkeypatch):

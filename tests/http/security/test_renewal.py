@@ -25,12 +25,17 @@ from rafthttp.http.security.tls_files import TLSFiles, files_in_use
 OLD = make_authority()
 NEW = make_authority()
 ENDED = make_authority("ended", ends=-DAY)
+BELOW = make_authority("below", OLD)
+PLAIN = make_authority(has_key_usage=False)  # as `openssl req -x509` makes it
 
 # The certificate, the authorities, and the words with which the files are refused.
 KINDS = {
     "right": (issue(OLD), [OLD], None),
     "any use": (issue(OLD, uses=()), [OLD], None),
-    "intermediate": (issue(make_authority("below", OLD)), [OLD], None),
+    "intermediate": (issue(BELOW), [OLD], None),
+    "only the intermediate": (issue(BELOW), [BELOW], None),
+    "authority without key usage": (issue(PLAIN), [PLAIN], None),
+    "another intermediate": (issue(make_authority("beside", OLD)), [BELOW], "refuses the cert"),
     "unused expired authority": (issue(OLD), [ENDED, OLD], None),
     "all new": (issue(NEW), [NEW], None),
     "expired": (issue(OLD, begins=-2 * DAY, ends=-DAY), [OLD], "the certificate has expired"),
@@ -53,6 +58,14 @@ def files(tmp_path_factory):
 
 def regression(in_use, renewed, host=HOST):
     return find_regression(files_in_use(in_use)[0], files_in_use(renewed)[0], host)
+
+
+@pytest.mark.parametrize("name", ["n1.test", "n1.test."])
+def test_the_name_is_checked_for_a_host_with_a_final_dot(tmp_path, name):
+    right = TLSFiles(**write_files(tmp_path / "right", issue(OLD, name), [OLD]))
+    wrong = TLSFiles(**write_files(tmp_path / "wrong", issue(OLD, "n2.test"), [OLD]))
+    assert regression(right, right, "n1.test.") is None
+    assert "connects to n1.test. refuses" in regression(right, wrong, "n1.test.")
 
 
 @pytest.mark.parametrize("kind", KINDS)

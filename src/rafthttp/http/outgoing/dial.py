@@ -8,9 +8,10 @@ TransportStream`. To reach members in another way, such as a SOCKS proxy or a Un
 from __future__ import annotations
 
 import ssl
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from rafthttp.http.passwords import quoted, without_login
+from rafthttp.http.security.certificates import list_names_of
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import split_address
 from rafthttp.interpreter.secrecy import hides_variables
@@ -109,13 +110,13 @@ async def connect(
         host, port = split_address(address)
     except ValueError as error:
         raise PeerUnreachableError(f"cannot dial {quoted(address)}: {error}") from error
-    options: dict[str, Any] = {}
-    if context is not None:
-        options = {"ssl": context, "server_hostname": server_hostname or host}
     try:
         # A little shorter than the caller's timeout, so that the error here, which says more, wins.
         with timeouts.after(0.99 * timeout):
-            _, stream = await connector.connect(TransportStream, host, port, **options)
+            if context is None:
+                _, stream = await connector.connect(TransportStream, host, port)
+            else:
+                stream = await _connect_tls(connector, host, port, context, server_hostname or host)
     except TimeoutError as error:
         text = f"{address} did not answer within {timeout:g} s"
         if connector.is_looking_up(host):
@@ -132,6 +133,22 @@ async def connect(
     except (OSError, UnicodeError) as error:
         raise PeerUnreachableError(f"cannot connect to {address}: {error}") from error
     return stream
+
+
+async def _connect_tls(
+    connector: Connector, host: str, port: int, context: ssl.SSLContext, expected_host: str
+) -> TransportStream:
+    names = list(list_names_of(expected_host))
+    while True:
+        try:
+            _, stream = await connector.connect(
+                TransportStream, host, port, ssl=context, server_hostname=names.pop(0)
+            )
+        except ssl.SSLCertVerificationError as error:
+            if not names or error.verify_code not in _WRONG_NAME:
+                raise
+        else:
+            return stream
 
 
 # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED, _HOSTNAME_MISMATCH and _IP_ADDRESS_MISMATCH.
@@ -163,7 +180,7 @@ def _tls_failure(error: ssl.SSLError, name: str) -> str:
         if error.verify_code == _EXPIRED:
             return "its certificate has expired"
         if error.verify_code in _WRONG_NAME:
-            return f"its certificate is not for {name}"
+            return f"its certificate is not for {name.removesuffix('.')}"
         return f"its certificate is not trusted ({error.verify_message})"
     if error.reason in _NOT_TLS:
         return "the server at this port does not speak TLS: use TLS on both sides, or on neither"

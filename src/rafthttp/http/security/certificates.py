@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
@@ -27,10 +27,14 @@ _VERSION: Final = 0xA0
 _EXTENSIONS: Final = 0xA3
 _UTC_TIME: Final = 0x17
 _KEY_IDENTIFIER: Final = 0x80
+_STRING_ENCODINGS: Final = {0x0C: "utf-8", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
 _SUBJECT_KEY_IDENTIFIER: Final = bytes.fromhex("551d0e")
 _AUTHORITY_KEY_IDENTIFIER: Final = bytes.fromhex("551d23")
 _EXTENDED_KEY_USAGE: Final = bytes.fromhex("551d25")
 _CLIENT_AUTH: Final = bytes.fromhex("2b06010505070302")
+
+_Name: TypeAlias = tuple[tuple[bytes, bytes], ...]
+"""The identifier and the value of each attribute of a name."""
 
 
 class Validity(Struct, frozen=True):
@@ -52,7 +56,7 @@ class Validity(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The fields of a certificate that a member needs. Names and ids are in DER.
+    """The fields of a certificate that a member needs. Ids are in DER.
 
     Attributes:
         allows_client: Whether it has the use `clientAuth`, or does not limit its uses.
@@ -60,8 +64,8 @@ class Certificate:
 
     der: bytes
     validity: Validity
-    subject: bytes
-    issuer: bytes
+    subject: _Name
+    issuer: _Name
     key_id: bytes | None
     issuer_key_id: bytes | None
     allows_client: bool
@@ -92,9 +96,9 @@ def find_authorities(
 ) -> list[Certificate]:
     """Return the authorities on whose dates a member depends.
 
-    These are the issuers of the first certificate of `chain`, up to its root. A file may hold
-    other authorities, and earlier copies of a renewed one, whose end does no harm. If no trusted
-    authority is among the issuers, the one that lasts longest stands for them all.
+    These are the issuers of the first certificate of `chain`, up to the first trusted one. A file
+    may hold other authorities, and earlier copies of a renewed one, whose end does no harm. If no
+    trusted authority is among the issuers, the one that lasts longest stands for them all.
 
     Without `trusted`, only the first issuer counts. The system may trust the next one itself, and
     OpenSSL then ignores the rest of the chain, such as a cross-signature that has expired.
@@ -115,9 +119,20 @@ def find_authorities(
             break
         # Like OpenSSL, prefer a trusted issuer to one in the chain.
         path.append(max(issuers, key=lambda issuer: (issuer in trusted, lasting(issuer))))
+        if path[-1] in trusted:
+            break
     if trusted and not any(certificate in trusted for certificate in path):
         return [*path[1:], max(trusted, key=lasting)]
     return path[1:] if trusted else path[1:2]
+
+
+def list_names_of(host: str) -> tuple[str, ...]:
+    """Return the names by which a certificate may name a host, in the order to try them.
+
+    A final dot is no part of the name in TLS (RFC 6066 §3), but OpenSSL compares it. Some
+    certificates have it nevertheless, because their names were copied from addresses.
+    """
+    return (host[:-1], host) if host.endswith(".") else (host,)
 
 
 def _parse_certificate(der: bytes) -> Certificate:
@@ -131,8 +146,8 @@ def _parse_certificate(der: bytes) -> Certificate:
     return Certificate(
         der,
         Validity(begins_at, ends_at),
-        subject.content,
-        issuer.content,
+        _parse_name(subject),
+        _parse_name(issuer),
         key_id=extensions.get(_SUBJECT_KEY_IDENTIFIER),
         issuer_key_id=issuer_ids.get(_KEY_IDENTIFIER),
         allows_client=not uses or _CLIENT_AUTH in uses,
@@ -148,6 +163,17 @@ def _list_extensions(fields: Sequence[_Element]) -> Iterator[tuple[bytes, bytes]
                 identifier, *_, value = _children(extension.content)
                 if identifier.content in needed:
                     yield identifier.content, _children(value.content)[0].content
+
+
+def _parse_name(name: _Element) -> _Name:
+    """Like OpenSSL, ignore the types of strings, the case of ASCII letters, and extra spaces."""
+    attributes = []
+    for part in _children(name.content):
+        for attribute in _children(part.content):
+            identifier, value = _children(attribute.content)
+            text = value.content.decode(_STRING_ENCODINGS.get(value.tag, "latin-1"))
+            attributes.append((identifier.content, b" ".join(text.encode().lower().split())))
+    return tuple(attributes)
 
 
 def _parse_time(element: _Element) -> float:

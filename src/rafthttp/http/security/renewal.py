@@ -12,7 +12,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rafthttp.http.security.certificates import Certificate, Validity, find_authorities
+from rafthttp.http.security.certificates import (
+    Certificate,
+    Validity,
+    find_authorities,
+    list_names_of,
+)
 
 _FLIGHTS_MAX: Final = 4
 """Each side of a handshake has sent all its messages after this many turns."""
@@ -95,8 +100,10 @@ def _check_as_client(files: LoadedFiles, host: str | None) -> str | None:
 def _check_name(files: LoadedFiles, host: str | None) -> str | None:
     if host is None or files.server is None:
         return None
-    refusal, _ = _shake_hands(files.client, files.server, host)
-    return refusal and f"a member that connects to {host} refuses the certificate ({refusal})"
+    refusals = [_shake_hands(files.client, files.server, name)[0] for name in list_names_of(host)]
+    if not all(refusals):
+        return None
+    return f"a member that connects to {host} refuses the certificate ({refusals[0]})"
 
 
 def _shake_hands(

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Self
+from typing import Final, NoReturn, Self
 
 from rafthttp.http.security import secret_files
 from rafthttp.http.security.certificates import read_certificates
@@ -16,6 +16,13 @@ from rafthttp.http.security.renewal import LoadedFiles, find_regression
 from rafthttp.interpreter.secrecy import SecretBytes, hides_variables
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
+
+VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
+"""How certificates are verified, in place of Python's defaults, which changed with 3.13.
+
+Each trusted authority ends a chain, even an intermediate one. `VERIFY_X509_STRICT` is left out,
+because it refuses the authorities that `openssl req -x509` makes by default.
+"""
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -163,18 +170,20 @@ class TLSFiles:
         if self.cert is None:
             return
         try:
-            # Without a passphrase here, OpenSSL would ask for one on the terminal.
-            context.load_cert_chain(self.cert, self.key, password="")
+            context.load_cert_chain(self.cert, self.key, password=_refuse_passphrase)
         except (OSError, ValueError) as error:
+            reason = _reason(error, self._read()[:2])
             raise ConfigError(
-                f"cannot use the certificate {self.cert} with the key {self.key}: {_reason(error)}"
+                f"cannot use the certificate {self.cert} with the key {self.key}: {reason}"
             ) from None
 
     def _context(self, purpose: ssl.Purpose) -> ssl.SSLContext:
         try:
             context = ssl.create_default_context(purpose, cafile=self.ca)
         except OSError as error:
-            raise ConfigError(f"cannot use the authority {self.ca}: {_reason(error)}") from None
+            reason = _reason(error, self._read()[2:])
+            raise ConfigError(f"cannot use the authority {self.ca}: {reason}") from None
+        context.verify_flags = VERIFY_FLAGS
         context.set_alpn_protocols(["http/1.1"])  # other versions have no upgrade
         return context
 
@@ -191,7 +200,18 @@ def _expanded(path: str | Path | None) -> str | Path | None:
     return str(parse_file_path(path)) if isinstance(path, str) else parse_file_path(path)
 
 
-def _reason(error: Exception) -> str:
-    if isinstance(error, ssl.SSLError):
-        return (error.reason or "they are not PEM").replace("_", " ").lower()
-    return str(getattr(error, "strerror", None) or error).lower()
+def _refuse_passphrase() -> NoReturn:
+    """Answer OpenSSL's request for a passphrase, which it would otherwise make on the terminal."""
+    raise ValueError(
+        "the key is encrypted. Store it without its passphrase: openssl pkey -in KEY -out NEW_KEY"
+    )
+
+
+def _reason(error: Exception, contents: list[bytes]) -> str:
+    if not isinstance(error, ssl.SSLError):
+        return (
+            error.strerror.lower() if isinstance(error, OSError) and error.strerror else str(error)
+        )
+    if any(b"----------BEGIN" in content for content in contents):
+        return "two PEM blocks share a line. Add a line end before -----BEGIN"
+    return error.reason.replace("_", " ").lower() if error.reason else "they are not PEM"

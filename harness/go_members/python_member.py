@@ -107,7 +107,7 @@ async def _serve(options: argparse.Namespace) -> None:
         timeout=options.timeout,
     )
     app = Starlette(routes=Admin(node, stores, ledger, dial).routes())
-    node.mount(app).mount("/cluster", admin_app(node))
+    node.mount(app).mount("/cluster", admin_app(node, allow=()))
     host, _, port = (options.listen or options.address).rpartition(":")
     serving = uvicorn.Config(
         app,

@@ -74,12 +74,12 @@ async def test_names_and_errors_stay_text_and_need_the_token(monkeypatch):
     monkeypatch.setattr(report, "_NAMED_WAIT_SECONDS", 0)
     async with Node(Empty) as node, contended(node, ODD):
         monkeypatch.setattr(node.job, "status", lambda: [twin, job])
-        transport = httpx.ASGITransport(admin_app(node, token="right"))
+        transport = httpx.ASGITransport(admin_app(node, token="the-right-long-token"))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
             for path in ("/servers", "/metrics", "/healthz", "/readyz"):
                 assert "forged" not in (await http.get(path)).text
-            overview = (await http.get("/servers", auth=("", "right"))).json()
-            metrics = (await http.get("/metrics", auth=("", "right"))).text
+            overview = (await http.get("/servers", auth=("", "the-right-long-token"))).json()
+            metrics = (await http.get("/metrics", auth=("", "the-right-long-token"))).text
         failures = await asyncio.to_thread(samples, node, "raft_job_failures")
         assert [labels for labels, _ in samples(node, "raft_lock_wait_seconds")] == [
             {"name": LABEL}

@@ -100,7 +100,7 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
     authority.cert_pem.write_to_path(tmp_path / "tls_ca")
     issued.private_key_pem.write_to_path(tmp_path / "tls_key")
     issued.cert_chain_pems[0].write_to_path(tmp_path / "tls_cert")
-    (tmp_path / "token_file").write_text("one\ntwo")
+    (tmp_path / "token_file").write_text("1" * 16 + "\n" + "2" * 16)
     (tmp_path / "secret_file").write_text("s" * 32)
     for file in tmp_path.iterdir():
         monkeypatch.setenv(f"RAFTHTTP_{file.name.upper()}", str(file))
@@ -112,7 +112,7 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
     (options,) = started
     assert options.mutual_tls
     assert options.token is not None
-    assert options.token.first == "one"
+    assert options.token.first == "1" * 16
     assert options.secret_file == tmp_path / "secret_file"
     assert [str(network) for network in options.allow] == ["10.0.0.0/8", "10.1.0.0/16"]
 

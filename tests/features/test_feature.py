@@ -106,7 +106,7 @@ async def test_operators_see_it_with_the_counts_of_a_worker(monkeypatch):
         await until(lambda: counts_of(node.member), "the worker has reported")
         overview = msgspec.to_builtins(await node.overview())
         metrics = await asyncio.to_thread(generate_latest, node.collector)
-        transport = httpx.ASGITransport(admin_app(node))
+        transport = httpx.ASGITransport(admin_app(node, allow=()))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
             script = (await http.get("/dashboard.js")).text
     assert overview["features"] == {"inbox": {"listed": ["hello"], "calls": 1}}

@@ -301,8 +301,14 @@ async def test_the_openapi_description_has_every_route(services: Any, http: Any)
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_everything_but_health_needs_the_token(services: Any, http: Any) -> None:
-    async with services(token="s3cret") as (member,):
-        for given in (None, "Bearer wrong", "Basic s3cret", "Bearer", "Bearer s3cret2"):
+    async with services(token="a-rather-long-s3cret") as (member,):
+        for given in (
+            None,
+            "Bearer wrong",
+            "Basic a-rather-long-s3cret",
+            "Bearer",
+            "Bearer a-rather-long-s3cret2",
+        ):
             headers = {} if given is None else {"Authorization": given}
             async with http(member, headers=headers) as client:
                 for path in ("/kv/a", "/kv", "/status", "/openapi.json"):
@@ -310,7 +316,9 @@ async def test_everything_but_health_needs_the_token(services: Any, http: Any) -
                     assert answer.status_code == 401
                     assert answer.headers["www-authenticate"] == "Bearer"
                 assert (await client.get("/healthz")).status_code == 200
-        async with http(member, headers={"Authorization": "bearer  s3cret"}) as client:
+        async with http(
+            member, headers={"Authorization": "bearer  a-rather-long-s3cret"}
+        ) as client:
             assert (await client.get("/status")).status_code == 200
 
 
@@ -382,13 +390,13 @@ async def test_the_name_of_the_node_and_any_name_with_a_token_are_accepted() -> 
     async def status(host: str, node: str, token: str | None) -> int:
         guard = AccessMiddleware(JSONLine({}), address=lambda: f"{node}:8101", token=token)
         transport = httpx.ASGITransport(app=guard)
-        headers = {"Authorization": "Bearer t"}
+        headers = {"Authorization": "Bearer sixteen-letters!"}
         async with httpx.AsyncClient(transport=transport, headers=headers) as client:
             return (await client.get(f"http://{host}:8101/kv")).status_code
 
     assert await status("kv.example", "KV.example.", None) == 200
     assert await status("kv.example", "other.example", None) == 403
-    assert await status("kv.example", "other.example", "t") == 200
+    assert await status("kv.example", "other.example", "sixteen-letters!") == 200
 
 
 @pytest.mark.slow

@@ -158,11 +158,11 @@ async def test_clients_can_use_the_same_key_without_meeting(
     services: Any, http: Any, tmp_path: Path
 ) -> None:
     file = tmp_path / "tokens"
-    file.write_text("plain\nalice:a1\nalice:a2\nbob:b1\n")
+    file.write_text(f"{'plain' * 8}\nalice:{'a1' * 8}\nalice:{'a2' * 8}\nbob:{'b1' * 8}\n")
     async with services(token=Tokens.read(file)) as (member,):
 
         async def put(token: str, value: bytes) -> int:
-            headers = {HEADER: '"key"', "Authorization": f"Bearer {token}"}
+            headers = {HEADER: '"key"', "Authorization": f"Bearer {token * 8}"}
             async with http(member, headers=headers) as client:
                 status: int = (await client.put("/kv/a", content=value)).status_code
                 return status

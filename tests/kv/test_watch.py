@@ -18,6 +18,7 @@ from harness.pages import assert_shows, block
 from harness.processes.program import Program
 from harness.servers.processes import command, serve_cluster
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
+from rafthttp.http import Tokens
 from rafthttp.kv import watch
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.state import KeyValues
@@ -39,6 +40,24 @@ async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any
         assert_shows(block("docs/reference/key-value-api.md", '"reset"'), text)
         await until(lambda: not member.node._typed.fsm.waiters._futures, "the watch has ended")
         assert (await client.get("/kv?watch", headers={"Last-Event-ID": "x"})).status_code == 400
+
+
+@pytest.mark.slow
+async def test_a_watch_ends_when_its_token_is_revoked(services, http, tmp_path, monkeypatch):
+    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0)
+    staying, revoked = ({"Authorization": f"Bearer {letter * 16}"} for letter in "sr")
+    (tmp_path / "tokens").write_text("s" * 16 + "\n" + "r" * 16)
+    async with (
+        services(token=Tokens.read(tmp_path / "tokens")) as (member,),
+        http(member) as client,
+        client.stream("GET", "/kv?watch", headers=revoked) as response,
+    ):
+        lines = response.aiter_lines()
+        while "reset" not in await anext(lines):
+            pass
+        (tmp_path / "tokens").write_text("s" * 16)
+        assert (await client.put("/kv/a", headers=staying)).status_code == 204
+        assert not [line async for line in lines if line.startswith("data")]
 
 
 @pytest.mark.slow

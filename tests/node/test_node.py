@@ -335,7 +335,7 @@ async def test_every_member_can_leave_but_the_last_voter() -> None:
 
 @pytest.mark.slow
 async def test_members_may_need_a_token_beside_the_secret() -> None:
-    async with cluster(authorize=bearer_token("secret"), headers=token_headers("secret")) as nodes:
+    async with cluster(authorize=bearer_token("t" * 16), headers=token_headers("t" * 16)) as nodes:
         assert await nodes[1].apply(msgpack.packb("with")) == "with"
         url = f"http://{nodes[0].address}/raft"
         async with httpx.AsyncClient() as client:

@@ -95,7 +95,7 @@ async def fetch_dashboard():
     import httpx
     from rafthttp.admin import admin_app
 
-    transport = httpx.ASGITransport(admin_app(node))
+    transport = httpx.ASGITransport(admin_app(node, allow=()))
     async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as browser:
         paths = ("/", "/dashboard.js", "/dashboard.css", "/metrics")
         return [(await browser.get(path)).status_code for path in paths]

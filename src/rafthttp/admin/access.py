@@ -18,6 +18,7 @@ from starlette.responses import JSONResponse
 from rafthttp import ShutdownError
 from rafthttp.http import Tokens
 from rafthttp.http.details import MAY_SEE_DETAILS
+from rafthttp.http.security.tokens import refresh_tokens
 from rafthttp.interpreter.secrecy import hide_headers, hides_variables, reveal_headers
 
 Scope: TypeAlias = MutableMapping[str, Any]
@@ -106,6 +107,8 @@ class AccessMiddleware:
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
+            if self._tokens is not None:
+                await refresh_tokens(self._tokens)
             refusal = self.refusal(scope)
             scope[MAY_SEE_DETAILS] = refusal is None and (
                 self._tokens is not None or bool(self._allow)

@@ -17,19 +17,21 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
-from rafthttp import Node, RaftError
+from rafthttp import ConfigError, Node, RaftError
 from rafthttp.admin.access import AccessMiddleware, JSONLine, Network, error_response
 from rafthttp.admin.dashboard import dashboard_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
-from rafthttp.interpreter.secrecy import Secret
+from rafthttp.http.security.access import parse_networks
+from rafthttp.interpreter.secrecy import hides_variables
 
 PROBES: Final = ("/healthz", "/readyz")
 """The paths that need no token."""
 
 
+@hides_variables
 def admin_app(
-    node: Node, *, token: str | Tokens | None = None, allow: Sequence[Network] = ()
+    node: Node, *, token: str | Tokens | None = None, allow: Sequence[Network | str] | None = None
 ) -> Starlette:
     """Make an ASGI application with the dashboard, the status and the metrics of a node.
 
@@ -43,12 +45,29 @@ def admin_app(
         node: the node to show.
         token: the token or tokens to accept; a browser asks for one as a password. Without a token,
             the host in the URL must be an IP address, `localhost` or that of the node's address.
-        allow: the networks that may use the application. If empty, all may.
+        allow: the networks that may use the application, such as `"10.0.0.0/8"`. `()` admits all
+            networks, for an application that has a login of its own in front of these pages.
+
+    Raises:
+        ConfigError: both `token` and `allow` are missing or empty, the token has fewer than 16
+            characters, or a network is not valid.
     """
     if isinstance(token, str):
-        token = Secret(token)
+        token = Tokens({token: ""}) if token else None
+    networks = parse_networks(allow) if allow else ()
+    # An empty list is rather what an unset variable has left than a decision.
+    if token is None and not networks and allow != ():
+        raise ConfigError(
+            "admin_app has no token and no network, so everybody could see the dashboard. Pass"
+            ' token=, which `rafthttp secret` prints, or networks such as allow=["10.0.0.0/8"].'
+            " Behind a login of your own, pass allow=()"
+        )
     guard = Middleware(
-        AccessMiddleware, address=lambda: node.address, token=token, allow=allow, open_paths=PROBES
+        AccessMiddleware,
+        address=lambda: node.address,
+        token=token,
+        allow=networks,
+        open_paths=PROBES,
     )
     return Starlette(routes=admin_routes(node), middleware=[guard])
 

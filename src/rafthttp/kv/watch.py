@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing, suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from starlette.responses import StreamingResponse
@@ -29,10 +29,14 @@ _HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # th
 
 
 class Watches:
-    """Limits the watches of a node, so that they leave connections for members and probes."""
+    """Limits the watches of a node, so that they leave connections for members and probes.
 
-    def __init__(self, node: Node[KeyValues]) -> None:
+    A watch ends once `admits` refuses its request, as after its token is revoked.
+    """
+
+    def __init__(self, node: Node[KeyValues], admits: Callable[[Scope], bool]) -> None:
         self._node = node
+        self._admits = admits
         self._open = 0
 
     async def serve(
@@ -47,14 +51,17 @@ class Watches:
         self._open += 1
         try:
             await self._node.read()  # once the stream has begun, it is too late for a 503
+            events = _events(self._node, prefix, after, partial(self._admits, scope))
             # The server drops the body of a HEAD, but would wait for its end.
-            body = () if scope["method"] == "HEAD" else _events(self._node, prefix, after)
+            body = () if scope["method"] == "HEAD" else events
             await StreamingResponse(body, 200, _HEADERS, "text/event-stream")(scope, receive, send)
         finally:
             self._open -= 1
 
 
-async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> AsyncIterator[bytes]:
+async def _events(
+    node: Node[KeyValues], prefix: str, after: int | None, is_admitted: Callable[[], bool]
+) -> AsyncIterator[bytes]:
     """Yield the changes of keys with a prefix, until the node stops or is cut off from a quorum.
 
     Every few seconds the node confirms that it is up to date. The client then gets the last index,
@@ -76,6 +83,8 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
         )
         async with aclosing(changes):
             async for change in changes:
+                if not is_admitted():
+                    return
                 if change.command == _EXPIRE:
                     assert after is not None, "a watch without an index begins with a reset"
                     event = _expiries(change, prefix, after)

@@ -117,7 +117,11 @@ async def test_a_follower_that_has_lost_its_leader_behind_a_closed_port_asks_the
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"secret": new_secret()}, {"authorize": bearer_token("t"), "headers": token_headers("t")}],
+    [
+        {},
+        {"secret": new_secret()},
+        {"authorize": bearer_token("t" * 16), "headers": token_headers("t" * 16)},
+    ],
     ids=["loopback", "signed", "token"],
 )
 async def test_a_leader_that_a_follower_redirects_to_itself_removes_another_and_itself(options):
@@ -144,7 +148,7 @@ async def forbid_leaving(peer):
     ("options", "reason"),
     [
         ({"authorize": forbid_leaving}, "nobody leaves"),
-        ({"authorize": bearer_token("t"), "headers": token_headers("wrong")}, "token"),
+        ({"authorize": bearer_token("t" * 16), "headers": token_headers("wrong")}, "token"),
     ],
 )
 async def test_a_member_obeys_its_own_rule_with_an_open_or_a_closed_port(options, reason):

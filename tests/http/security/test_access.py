@@ -25,6 +25,7 @@ from rafthttp.http.security.access import (
     require_all,
     token_headers,
 )
+from rafthttp.http.security.tokens import Tokens
 from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -73,7 +74,10 @@ async def test_by_default_only_loopback_peers_are_allowed(
 async def test_an_address_behind_a_proxy_is_not_trusted(header: tuple[str, str]) -> None:
     assert not await may(allow_loopback, peer("127.0.0.1", header))
     assert not await may(allow_cidrs(["127.0.0.0/8"]), peer("127.0.0.1", header))
-    assert await may(bearer_token("t"), peer("127.0.0.1", header, ("Authorization", "Bearer t")))
+    assert await may(
+        bearer_token("sixteen-letters!"),
+        peer("127.0.0.1", header, ("Authorization", "Bearer sixteen-letters!")),
+    )
 
 
 @pytest.mark.parametrize(
@@ -105,23 +109,35 @@ def test_an_invalid_or_empty_list_of_networks_is_an_error(networks: list[str]) -
 @pytest.mark.parametrize(
     ("shown", "expected"),
     [
-        (["Bearer s3cret"], True),
-        (["bearer s3cret"], True),
-        (["Bearer  s3cret "], True),
-        (["Bearer s3cre"], False),
-        (["Bearer s3cret2"], False),
+        (["Bearer a-rather-long-s3cret"], True),
+        (["bearer a-rather-long-s3cret"], True),
+        (["Bearer  a-rather-long-s3cret "], True),
+        (["Bearer a-rather-long-s3cre"], False),
+        (["Bearer a-rather-long-s3cret2"], False),
         (["Bearer"], False),
         (["Bearer "], False),
-        (["Basic s3cret"], False),
-        (["s3cret"], False),
-        (["Bearer s3cret\xe9"], False),
-        (["Bearer s3cret", "Bearer s3cret"], False),
+        (["Basic a-rather-long-s3cret"], False),
+        (["a-rather-long-s3cret"], False),
+        (["Bearer a-rather-long-s3cret\xe9"], False),
+        (["Bearer a-rather-long-s3cret", "Bearer a-rather-long-s3cret"], False),
         ([], False),
     ],
 )
 async def test_only_the_right_bearer_token_is_allowed(shown: list[str], expected: bool) -> None:
     headers = [("Authorization", value) for value in shown]
-    assert await may(bearer_token("s3cret"), peer("203.0.113.1", *headers)) is expected
+    assert (
+        await may(bearer_token("a-rather-long-s3cret"), peer("203.0.113.1", *headers)) is expected
+    )
+
+
+async def test_a_token_is_refused_once_its_file_lacks_it(tmp_path, monkeypatch):
+    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0)
+    (tmp_path / "tokens").write_text("t" * 16)
+    rule = bearer_token(Tokens.read(tmp_path / "tokens"))
+    sender = peer("203.0.113.1", ("Authorization", "Bearer " + "t" * 16))
+    assert await may(rule, sender)
+    (tmp_path / "tokens").write_text("u" * 16)
+    assert not await may(rule, sender)
 
 
 @pytest.mark.parametrize("token", ["", "a b", "a\n", "ä", "\x00"])
@@ -133,8 +149,8 @@ def test_an_invalid_token_is_an_error(token: str) -> None:
 
 
 async def test_every_rule_of_require_all_must_allow() -> None:
-    both = require_all(bearer_token("t"), allow_cidrs(["10.0.0.0/8"]))
-    shown = ("Authorization", "Bearer t")
+    both = require_all(bearer_token("sixteen-letters!"), allow_cidrs(["10.0.0.0/8"]))
+    shown = ("Authorization", "Bearer sixteen-letters!")
     assert await may(both, peer("10.0.0.1", shown))
     assert not await may(both, peer("10.0.0.1"))
     assert not await may(both, peer("11.0.0.1", shown))
@@ -145,7 +161,9 @@ async def test_every_rule_of_require_all_must_allow() -> None:
 
 
 def test_headers_do_not_show_their_values() -> None:
-    assert "s3cret" not in repr(peer("10.0.0.1", ("Authorization", "Bearer s3cret")))
+    assert "a-rather-long-s3cret" not in repr(
+        peer("10.0.0.1", ("Authorization", "Bearer a-rather-long-s3cret"))
+    )
 
 
 REQUESTS = {
@@ -242,12 +260,12 @@ async def test_a_rule_can_refuse_with_403(on_loop: ServerKind) -> None:
         assert "www-authenticate" not in headers
 
 
-@pytest.mark.parametrize("token", ["right", "wrong", None])
+@pytest.mark.parametrize("token", ["the-right-long-token", "wrong", None])
 async def test_a_layer_sends_its_token(kind: ServerKind, token: str | None) -> None:
     async def ok(request: ForwardRequest) -> ForwardResponse:
         return ForwardResponse(200)
 
-    handler = Handler(authorize=bearer_token("right"), forward=ok)
+    handler = Handler(authorize=bearer_token("the-right-long-token"), forward=ok)
     headers = None if token is None else token_headers(token)
     layer = Layer("/raft", "127.0.0.1:9", Handler(), dial_tcp(), headers=headers)
 
@@ -260,7 +278,7 @@ async def test_a_layer_sends_its_token(kind: ServerKind, token: str | None) -> N
 
     async with kind.serve(handler) as port:
         address = ServerAddress(f"127.0.0.1:{port}")
-        if token == "right":
+        if token == "the-right-long-token":
             tasks = [asyncio.create_task(serve()), asyncio.create_task(accept())]
             (await layer.dial(address, 5.0)).abort()
             await layer.join(ServerID("n9"), address, 5.0)

@@ -383,10 +383,10 @@ def test_a_process_with_flask_exits_without_a_traceback():
 
 async def test_a_probe_has_details_only_with_a_token(caplog):
     async with Node(Bank, id="private") as node:
-        app = admin_app(node, token="right")
-        known = await get(app, "/readyz", {"Authorization": "Bearer right"})
+        app = admin_app(node, token="the-right-long-token")
+        known = await get(app, "/readyz", {"Authorization": "Bearer the-right-long-token"})
         others = [await get(app, "/readyz", one) for one in ({}, {"Authorization": "Bearer no"})]
-        others.append(await get(admin_app(node), "/readyz"))
+        others.append(await get(admin_app(node, allow=()), "/readyz"))
     assert known.text.startswith("private runs alone")
     for answer in others:
         assert answer.text.startswith("the node runs alone (error id ")

@@ -113,7 +113,7 @@ async def test_a_failed_start_is_logged_once_hidden_in_answers_and_tried_again(
 
 async def test_the_endpoint_alone_starts_the_node_and_the_dashboard_does_not():
     node = Node(Count)
-    async with client_of(admin_app(node)) as client:
+    async with client_of(admin_app(node, allow=())) as client:
         assert (await client.get("/healthz")).status_code == 503
     with pytest.raises(ShutdownError, match="never started"):
         await node.call(Count.up)

@@ -35,7 +35,7 @@ async def lifespan(app):
 app = node.mount(FastAPI(lifespan=lifespan))
 app.add_middleware(GZipMiddleware)
 app.middleware("http")(lambda request, call_next: call_next(request))
-app.mount("/admin", admin_app(node))
+app.mount("/admin", admin_app(node, allow=()))
 
 @app.get("/changes")
 async def changes():

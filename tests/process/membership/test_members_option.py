@@ -23,8 +23,10 @@ def hosts(clusters: ClusterFactory, tmp_path: Path) -> ServeCluster:
     """Three nodes that are not started, and have a token for clients, too."""
     token = tmp_path / "token"
     token.touch(0o600)
-    token.write_text("client\n")
-    return clusters(3, ("--token-file", str(token)), {"Authorization": "Bearer client"})
+    token.write_text("the-token-of-a-client\n")
+    return clusters(
+        3, ("--token-file", str(token)), {"Authorization": "Bearer the-token-of-a-client"}
+    )
 
 
 def test_a_list_forms_one_cluster_which_survives_a_lost_disk_and_grows(
@@ -84,7 +86,9 @@ def test_a_waiting_node_says_for_whom_and_admits_no_client_as_a_member(
         ("PUT", "/raft?op=apply", {}),
     ):
         connection = http.client.HTTPConnection(n1.address, timeout=15)
-        connection.request(method, path, headers={"Authorization": "Bearer client", **headers})
+        connection.request(
+            method, path, headers={"Authorization": "Bearer the-token-of-a-client", **headers}
+        )
         response = connection.getresponse()
         assert (response.status, response.read(13)) == (403, b"members only:"), (method, path)
         connection.close()

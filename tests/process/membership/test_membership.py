@@ -133,8 +133,10 @@ def test_status_tells_of_every_member_and_marks_who_does_not_answer(
 @pytest.fixture
 def guarded(clusters: ClusterFactory, tmp_path: Path) -> ServeCluster:
     token = tmp_path / "token"
-    token.write_text("right\n")
-    cluster = clusters(2, ("--token-file", str(token)), {"Authorization": "Bearer right"})
+    token.write_text("the-right-long-token\n")
+    cluster = clusters(
+        2, ("--token-file", str(token)), {"Authorization": "Bearer the-right-long-token"}
+    )
     cluster.start_all()
     return cluster
 
@@ -160,7 +162,7 @@ def test_the_token_guards_everything_but_healthz(guarded: ServeCluster, tmp_path
 
     right = tmp_path / "token"
     bad = tmp_path / "bad"
-    bad.write_text("wrong")
+    bad.write_text("a-wrong-long-token")
     for option, code in (
         (("--token-file", str(right)), 0),
         (("--token-file", str(bad)), 1),

@@ -74,25 +74,27 @@ def test_no_write_fails_or_waits_while_secret_and_tokens_are_replaced(
     """Add the new ones last, then use them first, and then remove the old ones."""
     tokens = tmp_path / "tokens"
     tokens.touch(0o600)
-    tokens.write_text("old-token")
-    cluster = clusters(3, ("--token-file", str(tokens)), {"Authorization": "Bearer old-token"})
+    tokens.write_text("the-old-long-token")
+    cluster = clusters(
+        3, ("--token-file", str(tokens)), {"Authorization": "Bearer the-old-long-token"}
+    )
     cluster.start_all()
     campaigns = cluster.logs().count("campaigns to lead")
     old, new = cluster.secret_file.read_text().strip(), new_secret()
-    with writing(cluster, "old-token") as clients:
+    with writing(cluster, "the-old-long-token") as clients:
         wait_until(lambda: clients.idle_seconds, "they write")
-        replace_lines(cluster, tokens, ["old-token", "new-token"])
-        clients.token = "new-token"
+        replace_lines(cluster, tokens, ["the-old-long-token", "the-new-long-token"])
+        clients.token = "the-new-long-token"
         for secrets in ([old, new], [new, old], [new]):
             replace_lines(cluster, cluster.secret_file, secrets)
-        replace_lines(cluster, tokens, ["new-token"])
+        replace_lines(cluster, tokens, ["the-new-long-token"])
     # A busy machine can stop a member for so long that the others elect a leader.
     has_elected = cluster.logs().count("campaigns to lead") > campaigns
     assert max(clients.idle_seconds) < 1 or (has_elected and "was blocked for" in cluster.logs())
     assert clients.failures == []
 
     # It has to open its connections again, and only the new secret is left.
-    cluster.http.headers["Authorization"] = "Bearer new-token"
+    cluster.http.headers["Authorization"] = "Bearer the-new-long-token"
     follower = next(node for node in cluster.nodes if node is not cluster.leader())
     follower.kill()
     cluster.start(follower)

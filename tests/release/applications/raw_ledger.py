@@ -43,6 +43,6 @@ async def read():
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
 app = node.mount(Starlette(routes=[route(write), route(read)]))
-app.mount("/", admin_app(node))
+app.mount("/", admin_app(node, allow=()))
 host, port = os.environ["RAFTHTTP_ADDRESS"].split(":")
 uvicorn.run(app, host=host, port=int(port), access_log=False)

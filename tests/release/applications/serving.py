@@ -55,6 +55,6 @@ def serve(node, *actions, without=()):
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     routes = [route(one) for one in (read, *actions)]
     app = node.mount(Starlette(routes=routes))
-    app.mount("/", admin_app(node))
+    app.mount("/", admin_app(node, allow=()))
     host, port = os.environ["RAFTHTTP_ADDRESS"].split(":")
     uvicorn.run(app, host=host, port=int(port), access_log=False)

@@ -14,8 +14,8 @@ from typing import Final, TypeAlias
 
 from rafthttp.http.address_lists import split_list
 from rafthttp.http.headers import Headers, PeerCertificate, SocketAddress
-from rafthttp.http.security.tokens import Tokens
-from rafthttp.interpreter.secrecy import hides_variables
+from rafthttp.http.security.tokens import Tokens, check_header_token, refresh_tokens
+from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
 
 
@@ -156,12 +156,13 @@ def bearer_token(token: str | Tokens) -> Authorize:
     """Allow requests with `Authorization: Bearer TOKEN` (RFC 6750 §2.1). Works behind a proxy.
 
     Raises:
-        ConfigError: The token is empty, or not valid in a header.
+        ConfigError: The token has fewer than 16 characters, or is not valid in a header.
     """
     tokens = Tokens({token: ""}) if isinstance(token, str) else token
 
     @hides_variables
     async def authorize(peer: PeerInfo) -> Principal | Refusal:
+        await refresh_tokens(tokens)
         shown = peer.headers.get_all("Authorization")
         client = tokens.client(shown[0]) if len(shown) == 1 else None
         if client is None:
@@ -224,9 +225,14 @@ def token_headers(token: str | Tokens) -> HeadersFactory:
     Raises:
         ConfigError: The token is empty, or not valid in a header.
     """
-    tokens = Tokens({token: ""}) if isinstance(token, str) else token
+    if isinstance(token, str):
+        check_header_token(token)  # its length is for the receiver to judge
+        token = Secret(token)
 
     async def factory() -> Mapping[str, str]:
-        return {"Authorization": f"Bearer {tokens.first}"}
+        if isinstance(token, str):
+            return {"Authorization": f"Bearer {token}"}
+        await refresh_tokens(token)
+        return {"Authorization": f"Bearer {token.first}"}
 
     return factory

@@ -192,8 +192,8 @@ class Meetings:
             # It does so for a lower rank, too. If such members formed a cluster among themselves,
             # that would outrank a listed member that has data, and starts later.
             text = (
-                f"it ran alone, has stored nothing, and has met {other.id} of another cluster. It"
-                " starts again, to join the listed members"
+                f"it ran alone, has stored nothing, and has met another cluster at {other.address}."
+                " It starts again, to join the listed members"
             )
             _log.info("%s: %s", own.id, text)
             await self._stop(text, "starts again to join its cluster", other, joins_others=True)

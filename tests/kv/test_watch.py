@@ -44,11 +44,13 @@ async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any
 
 @pytest.mark.slow
 async def test_a_watch_ends_when_its_token_is_revoked(services, http, tmp_path, monkeypatch):
-    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0)
+    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0.01)
     staying, revoked = ({"Authorization": f"Bearer {letter * 16}"} for letter in "sr")
     (tmp_path / "tokens").write_text("s" * 16 + "\n" + "r" * 16)
+    tokens = Tokens.read(tmp_path / "tokens")
+    following = asyncio.create_task(tokens.follow())
     async with (
-        services(token=Tokens.read(tmp_path / "tokens")) as (member,),
+        services(token=tokens) as (member,),
         http(member) as client,
         client.stream("GET", "/kv?watch", headers=revoked) as response,
     ):
@@ -56,8 +58,10 @@ async def test_a_watch_ends_when_its_token_is_revoked(services, http, tmp_path, 
         while "reset" not in await anext(lines):
             pass
         (tmp_path / "tokens").write_text("s" * 16)
+        await until(lambda: tokens.client(revoked["Authorization"]) is None)
         assert (await client.put("/kv/a", headers=staying)).status_code == 204
         assert not [line async for line in lines if line.startswith("data")]
+    following.cancel()
 
 
 @pytest.mark.slow

@@ -39,6 +39,7 @@ def serve(tmp_path, monkeypatch):
         context = TLSFiles(**write_files(tmp_path, issue(ROOT, name), [])).server
         with ThreadingHTTPServer(("127.0.0.1", 0), Refusing) as server:
             server.socket = context.wrap_socket(server.socket, server_side=True)
+            server.handle_error = lambda *_: None  # a client that only dials resets its connection
             thread = threading.Thread(target=server.serve_forever, args=[0.01])
             thread.start()
             try:

@@ -112,7 +112,7 @@ async def allow_loopback(peer: PeerInfo) -> Principal | Refusal:
     return Refusal("not authorised: by default only loopback peers are; set authorize=")
 
 
-def parse_networks(networks: str | Iterable[str]) -> tuple[Network, ...]:
+def parse_networks(networks: str | Iterable[str | Network]) -> tuple[Network, ...]:
     """Read networks in CIDR notation.
 
     Raises:

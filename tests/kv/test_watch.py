@@ -253,7 +253,7 @@ async def expiry_events(node, keys, prefixes):
 
     async def follow(prefix):
         found = []
-        async with aclosing(watch._events(node, prefix, after)) as events:
+        async with aclosing(watch._events(node, prefix, after, lambda: True)) as events:
             async for text in events:
                 for line in text.splitlines():
                     if line.startswith(b"data:"):

@@ -11,6 +11,7 @@ from harness.pages.source import defined, named_variables
 from harness.servers.ports import free_ports
 from rafthttp import Node
 from rafthttp.cli import COMMANDS, parser_of
+from rafthttp.support.variables import VARIABLES
 
 PAGE = "docs/reference/environment.md"
 OF_NODES = rows(PAGE, "Members and clients")
@@ -56,6 +57,7 @@ def test_the_page_has_exactly_the_variables_that_the_code_reads():
     documented = [*OF_NODES, *OF_COMMANDS, *re.findall("`([A-Z_]+)`", others)]
     assert sorted(documented) == sorted(named_variables() | read_by_a_node())
     assert read_by_a_node() <= set(OF_NODES)
+    assert {name for name in documented if name.startswith("RAFTHTTP_")} == set(VARIABLES)
 
 
 def test_each_variable_has_exactly_the_flags_that_read_it():

@@ -3,12 +3,13 @@
 import os
 import sys
 import threading
+from contextlib import nullcontext
 
 import flask
 import pytest
 
 from harness.processes.program import Program
-from rafthttp import Client, LockLostError, Node, StateMachine, command
+from rafthttp import Client, ConfigError, LockLostError, Node, StateMachine, command
 
 
 class Counter(StateMachine):
@@ -168,22 +169,27 @@ def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arg
 
 
 @pytest.mark.parametrize(
-    ("has_runner", "variables", "ignored"),
+    ("has_runner", "variables", "refusal"),
     [
-        (False, {"DATA_DIR": "data", "MEMBERS": "127.0.0.1:1"}, "members and data_dir"),
-        (False, {"MEMBERS": "no address"}, "settings"),
+        (
+            False,
+            {"DATA_DIR": "data", "MEMBERS": "127.0.0.1:1"},
+            r"node's members and data_dir.*in_thread",
+        ),
+        (False, {"MEMBERS": "no address"}, "is not HOST:PORT"),
+        (False, {"MEMBER": "127.0.0.1:1"}, "Rename it"),
         (False, {}, None),
         (False, {"DATA_DIR": "data", "ROLE": "test"}, None),
         (True, {"DATA_DIR": "data"}, None),
     ],
 )
-def test_outside_tests_a_block_warns_of_the_settings_that_it_ignores(
-    has_runner, variables, ignored, monkeypatch, caplog
+def test_outside_tests_a_block_refuses_the_settings_that_it_would_ignore(
+    has_runner, variables, refusal, monkeypatch
 ):
     name = "rafthttp.node.member_process.in_thread.has_test_runner"
     monkeypatch.setattr(name, lambda: has_runner)
     for variable, value in variables.items():
         monkeypatch.setenv(f"RAFTHTTP_{variable}", value)
-    with Node(Counter):
-        warnings = [text for text in caplog.messages if "node.in_thread()" in text]
-    assert [f"node's {ignored}:" in text for text in warnings] == ([True] if ignored else [])
+    outcome = pytest.raises(ConfigError, match=refusal) if refusal else nullcontext()
+    with outcome, Node(Counter) as node:
+        assert node.process.role == "test"

@@ -68,7 +68,7 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
                 celery.shut_down()
         assert sorted(host.read()) == [*"012345", "first", "import", "import"]
         kill(host.member())
-        assert host.write("again") == 0  # the state and the session were in memory
+        assert host.write("again") == 9  # the default directory has kept the state
 
 
 def test_the_test_client_of_flask_works_in_a_process_that_gevent_has_patched(tmp_path):

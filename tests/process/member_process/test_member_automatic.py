@@ -112,6 +112,9 @@ def test_a_local_connection_that_names_another_member_writes_nothing(tmp_path, s
 def test_a_long_path_needs_no_temporary_file_and_a_removed_socket_is_made_again(tmp_path):
     with Hosts(tmp_path, [gunicorn(workers=1)] * 2, has_settings=False, starts=False) as hosts:
         long, in_memory = hosts
+        runs_tests = "import pytest; pytest.main(['--version', '--version'])"
+        in_memory.edit("shared.py", "\nnode = ", f"\n{runs_tests}\nnode = ")
+        in_memory.variables["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
         long.variables["RAFTHTTP_DATA_DIR"] = str(tmp_path / ("volume" * 20))
         for host in hosts:
             host.start()

@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-from pathlib import Path
 
 import psutil
 import pytest
@@ -187,12 +186,11 @@ def test_nothing_is_left_after_the_server_has_ended(tmp_path, name, number):
         host.start()
         wait_until(lambda: host.request("GET", "/raft/healthz").status == 200)
         member = host.member()
-        connections = psutil.Process(member).net_connections("unix")
-        (directory,) = {Path(one.laddr).parent for one in connections if one.laddr}
+        (socket_path,) = tmp_path.glob("raft-http/*/member.sock")  # in the default directory
         os.killpg(host.master, getattr(signal, number))
         wait_until(lambda: not host.is_running and list(host.processes()) in ([], [member]))
         assert idle_seconds_until(lambda: not is_running(member), [member]) < PROMPT_SECONDS_MAX
-        assert not directory.exists()
+        assert not socket_path.exists()
 
 
 @soak

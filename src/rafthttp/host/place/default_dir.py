@@ -13,8 +13,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar, Final
 
-from rafthttp.host.guesses.runners import has_test_runner, is_test_process
+from rafthttp.host.guesses.runners import has_test_runner
 from rafthttp.host.place.application import Application
+from rafthttp.host.role import ProcessRole, given_role
 from rafthttp.http.security.secret_files import STATE_REMEDY, state_directory
 from rafthttp.member.data_dirs import has_data, is_writable, read_note, write_note
 from rafthttp.member.settings import NodeSettings, refuse_unread_env_file
@@ -49,12 +50,10 @@ class DefaultDir:
     @property
     def is_in_test(self) -> bool:
         """Whether a test uses the node."""
-        return (
-            self._has_test_client
-            or self.is_member_of_test
-            or has_test_runner()
-            or is_test_process()
-        )
+        if self._has_test_client or self.is_member_of_test:
+            return True
+        role = given_role()
+        return has_test_runner() if role is None else role is ProcessRole.TEST
 
     @contextmanager
     def for_test_client(self) -> Generator[None]:
@@ -67,12 +66,11 @@ class DefaultDir:
 
     def find(self) -> Path | None:
         """Return the directory, or None for memory. If `check` would refuse, this does not."""
-        if (application := self._get_owner()) is None:
-            return None
-        try:
-            return _list_directories(application)[0]
-        except ConfigError:  # a client needs no directory
-            return None
+        with suppress(ConfigError):  # a client needs no directory
+            application = self._get_owner()
+            if application is not None and not has_test_runner():  # even with a given role
+                return _list_directories(application)[0]
+        return None
 
     def check(self, arguments: NodeSettings) -> None:
         """Refuse the start of a member whose missing settings would cost data.
@@ -86,7 +84,7 @@ class DefaultDir:
             return
         if arguments.members is None:
             refuse_unread_env_file(Path(), self.application.file.real.parent)
-        if arguments.data_dir or settings.named_dir or self._get_owner() is None:
+        if settings.named_dir or self._get_owner() is None or has_test_runner():
             return
         first, *others = _list_directories(self.application)
         if others:

@@ -350,7 +350,6 @@ def lone(tmp_path: Path, **options: Any) -> Node:
     return Node(
         Recorder(),
         id="n1",
-        address="127.0.0.1:1",
         data_dir=tmp_path,
         config=quick("n1"),
         **options,
@@ -433,7 +432,7 @@ async def test_a_node_with_snapshots_but_no_log_does_not_start(
 
     for _ in range(2):  # nor has the first try made another of it
         with pytest.raises(DataDirectoryError, match="found snapshots, but no log"):
-            await lone(tmp_path, members=members).start()
+            await lone(tmp_path, address="127.0.0.1:1", members=members).start()
 
 
 async def test_a_node_without_members_runs_alone_at_once_and_keeps_its_first_id(
@@ -442,18 +441,21 @@ async def test_a_node_without_members_runs_alone_at_once_and_keeps_its_first_id(
     async with Node(Recorder()) as node:
         assert await node.apply(msgpack.packb(1)) == 1
         assert node.id == "n1"
-    async with Node(Recorder(), address="127.0.0.1:1", data_dir=tmp_path) as node:
+    async with Node(Recorder(), address="127.0.0.1:1") as node:
         assert node.id == "127.0.0.1:1"
+    async with Node(Recorder(), data_dir=tmp_path) as node:
+        assert node.id == "n1"
     async with Node(Recorder(), address="127.0.0.1:2", data_dir=tmp_path) as node:
-        assert node.id == "127.0.0.1:1"
+        assert node.id == "n1"
 
 
 async def test_settings_come_from_the_environment_when_the_node_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = Node(Recorder(), id="chosen")
-    for name, value in {"ID": "n9", "ADDRESS": "127.0.0.1:9", "DATA_DIR": str(tmp_path)}.items():
-        monkeypatch.setenv(f"RAFTHTTP_{name}", value)
+    own = "127.0.0.1:9"
+    for name, value in {"ID": "n9", "ADDRESS": own, "MEMBERS": own, "DATA_DIR": tmp_path}.items():
+        monkeypatch.setenv(f"RAFTHTTP_{name}", str(value))
     async with node:
         assert (node.id, node.address) == ("chosen", "127.0.0.1:9")
     assert (tmp_path / "raft.db").exists()

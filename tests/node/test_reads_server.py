@@ -65,6 +65,7 @@ def listener():
 async def run_member(listener, **options):
     data_dir = os.environ["RAFTHTTP_DATA_DIR"]
     node = Node(Empty, address=address_of(listener), data_dir=data_dir, **options)
+    node.process.runner.member_setup.is_command = True  # as under `rafthttp member --listen`
     async with served(node.mount(FastAPI()), listener.dup()):
         await pages(node).add("key", "first")
         yield node

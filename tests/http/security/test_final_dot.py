@@ -12,6 +12,7 @@ from rafthttp.cli import run
 from rafthttp.http import TLSFiles, dial_tls
 from rafthttp.kv.client import KVClient, ServiceError
 from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.raft.transport.tcp import TCPStreamLayer
 
 pytestmark = pytest.mark.slow
 
@@ -56,6 +57,14 @@ async def test_a_member_dials_the_host(serve, tmp_path, name):
     with serve(name) as (address, _):
         stream = await dial_tls(TLSFiles(ca=tmp_path / "ca.pem"))(address, 10)
         assert stream.ssl_object.getpeercert()["subjectAltName"] == (("DNS", name),)
+        stream.abort()
+
+
+async def test_the_tcp_transport_dials_the_host(serve, tmp_path):
+    layer = TCPStreamLayer("127.0.0.1:1", client_context=TLSFiles(ca=tmp_path / "ca.pem").client)
+    with serve("n1.shop.test") as (address, _):
+        stream = await layer.dial(address, 10)
+        assert stream.ssl_object.getpeercert()["subjectAltName"] == (("DNS", "n1.shop.test"),)
         stream.abort()
 
 

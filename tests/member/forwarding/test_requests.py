@@ -281,7 +281,7 @@ async def test_a_request_id_is_known_on_every_node() -> None:
 async def test_a_request_id_is_known_after_a_restart(tmp_path: Path) -> None:
     for answers in ([1, 2], [1, 3]):
         fsm = Counting()
-        node = Node(SessionFSM(fsm), id="n1", address="h:1", data_dir=tmp_path)
+        node = Node(SessionFSM(fsm), id="n1", data_dir=tmp_path)
         async with node:
             assert await node.apply(b"a", request_id="key") == answers[0]
             assert await node.apply(b"b") == answers[1]

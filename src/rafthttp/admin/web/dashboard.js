@@ -3,7 +3,7 @@
 
 const REFRESH_MS = 1000;
 const TIMEOUT_MS = 4000;
-const REPEATED_MS_MAX = 10000; // a proxy may cache a report for a moment
+const REPEATED_MS_MAX = 10000; // a proxy may repeat a report for a moment
 const HEADLINE_NAME_LENGTH_MAX = 40;
 const ERROR_LENGTH_MAX = 240;
 const POINTS_MAX = 120;
@@ -189,7 +189,7 @@ function addCard({ name, title, layout, columns, row, totals, summaryOf, trouble
   cards.push({ name, row, totals, summaryOf, trouble });
 }
 
-// Returns the first of the `kinds` of trouble that any item has, with a text such as "Job a is failing".
+// Returns the first of the `kinds` of trouble that any item has, with a text that names those items.
 // A kind has a `tone`, a test `applies(item)`, and the text's end for `one` item and for `many`.
 function findTrouble(noun, kinds, items) {
   const kind = kinds.find(({ applies }) => items.some(applies));
@@ -304,7 +304,7 @@ async function run() {
     try {
       const body = await request();
       if (body === last?.body && performance.now() - last.since > REPEATED_MS_MAX) {
-        throw new Error("Its answer no longer changes. Check whether a proxy caches it");
+        throw new Error("Its answer no longer changes. Check whether a proxy repeats it");
       }
       last = showReport(body, last);
     } catch (error) {

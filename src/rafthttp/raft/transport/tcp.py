@@ -137,7 +137,8 @@ class TCPStreamLayer:
         host = name.strip("[]")
         options: dict[str, Any] = {}
         if self._client_context is not None:
-            options = {"ssl": self._client_context, "server_hostname": host}
+            # A final dot is no part of the name in TLS (RFC 6066 §3).
+            options = {"ssl": self._client_context, "server_hostname": host.removesuffix(".")}
         try:
             async with asyncio.timeout(timeout):
                 _, stream = await self._connector.connect(

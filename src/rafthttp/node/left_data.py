@@ -19,7 +19,7 @@ from rafthttp.raft.storage.sqlite import SqliteStore
 _log: Final = logging.getLogger("rafthttp.node")
 
 
-def check_left_data(default_dir: Path, settings: NodeSettings) -> None:
+def check_left_data(default_dir: Path, arguments: NodeSettings) -> None:
     """Name the default directory if it has the user's data, and a member uses another. It blocks.
 
     A node that was tried without any settings may go on to a trial cluster on this machine, or to a
@@ -28,6 +28,7 @@ def check_left_data(default_dir: Path, settings: NodeSettings) -> None:
     Raises:
         ConfigError: the writes were meant for this member's cluster.
     """
+    settings = arguments.with_environment(loads_tls=False)
     named_dir = settings.named_dir
     if named_dir is None or named_dir.resolve() == default_dir.resolve():
         return
@@ -38,7 +39,10 @@ def check_left_data(default_dir: Path, settings: NodeSettings) -> None:
         if not search.has_found:
             return
         stored = get_configuration(store, FileSnapshotStore(default_dir / SNAPSHOTS))
-        had_address = any(server.address == settings.address for server in stored.configuration)
+        # An address in the code may be a default for such a try.
+        had_address = arguments.address is None and any(
+            server.address == settings.address for server in stored.configuration
+        )
         if settings.members and (had_address or not settings.is_on_loopback):
             raise ConfigError(
                 f"this node has run alone without RAFTHTTP_DATA_DIR, and {default_dir} has writes"

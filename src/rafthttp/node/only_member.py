@@ -75,7 +75,7 @@ async def starting_as_only_member(
             )
     if launch.test_hook is None:  # `rafthttp dev` always begins empty
         for directory in default_dir.list_used():
-            await asyncio.to_thread(check_left_data, directory, settings)
+            await asyncio.to_thread(check_left_data, directory, arguments)
     yield
     if settings.data_dir is not None or host.has_own_stores:
         show_presence(stack, file, (*key, "script" if is_lone_script else "served"))

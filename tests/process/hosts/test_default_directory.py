@@ -234,6 +234,14 @@ def test_a_member_is_refused_while_writes_for_its_cluster_are_in_the_default_dir
     assert first_line(terminal, command.format(directory)) == "2"
 
 
+def test_a_member_among_other_hosts_is_refused_while_the_default_directory_has_writes(terminal):
+    directory = NAMED.search(run(terminal, CRON))[1]
+    run(terminal, "rafthttp secret secret.txt")
+    settings = "RAFTHTTP_ADDRESS=127.0.0.1:8000 RAFTHTTP_MEMBERS=127.0.0.1:8000,other.invalid:1"
+    settings += " RAFTHTTP_DATA_DIR=data RAFTHTTP_SECRET_FILE=secret.txt"
+    assert f"{directory} has writes that data lacks" in run(terminal, f"{settings} {CRON}", 1)
+
+
 def test_a_node_that_was_tried_without_settings_names_the_data_that_it_leaves(terminal):
     directory = NAMED.search(run(terminal, CRON))[1]
     assert f"earlier data stay in {directory}" in run(terminal, f"RAFTHTTP_DATA_DIR=data {CRON}")

@@ -78,6 +78,8 @@ class Meetings:
         self._search = search
         self._conflict = conflict
         self._log_limit = LogLimit(REMINDER_SECONDS)
+        self._is_new = not membership.has_state
+        """Whether it began empty, and has yet to ask its cluster for the `Replacement`."""
         self.obstacle: Obstacle | None = None
         self.joins_others = False
         self.on_joining: Callable[[], None] = lambda: None
@@ -105,8 +107,9 @@ class Meetings:
                 is_wanted = self._is_silent if has_asked_all else lambda _: True
                 await self._ask(self._list_addresses(is_wanted))
                 has_asked_all = True
+                self._is_new = False
             is_urgent = is_only_voter(self._raft) and self._list_addresses(self._is_silent)
-            await asyncio.sleep(PAUSE_SECONDS if is_urgent else ROUND_SECONDS)
+            await asyncio.sleep(PAUSE_SECONDS if is_urgent or self._is_new else ROUND_SECONDS)
 
     async def answer(self, body: bytes) -> ForwardResponse:
         """Answer a member that has sent its summary."""
@@ -188,6 +191,8 @@ class Meetings:
         if other.cluster_id == own.cluster_id:
             if other.replacement > own.replacement:
                 await self._membership.notes.set_replacement(other.replacement)
+        elif self._is_new and len(own.servers) > 1:
+            return  # its cluster may have a higher rank than it knows
         elif own.may_join_others and self._stores.directory is not None:
             # It does so for a lower rank, too. If such members formed a cluster among themselves,
             # that would outrank a listed member that has data, and starts later.

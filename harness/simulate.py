@@ -7,6 +7,7 @@ servers. Each failing seed is printed with the smallest schedule that still fail
 `--site` combines releases with other operations, all kinds of work and all faults.
 `--links` draws a fault for each direction of each link.
 `--loads` draws clients, their calls, and the speeds of links and disks.
+`--settings` draws mistakes in the variables of hosts, and fails if an outcome never happens.
 Each failure names a file in `build/failed-runs` that explains it.
 """
 
@@ -35,6 +36,11 @@ from harness.server_simulator.random_loads import simulate_random_load_seeds
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
 from harness.server_simulator.releases.marks import simulate_mark_seeds
 from harness.server_simulator.site import simulate_site_seeds
+from harness.server_simulator.wrong_settings import (
+    OUTCOMES,
+    shrink_plan,
+    simulate_wrong_setting_seeds,
+)
 from harness.simulator import shrink_seed, simulate_seeds
 
 _PROGRESS_SECONDS: Final = 2.0
@@ -44,6 +50,8 @@ _SEEDS_DEFAULT: Final = 1000
 _CORE_BATCH_LENGTH: Final = 10
 # Shrinking one takes about ten seconds.
 _SHRUNK_MAX: Final = 3
+# With `--settings`, the rarest outcome happens in about every eighth seed.
+_BATCH_SEEDS_MIN: Final = 50
 # A seed takes a few seconds at most.
 _SEED_SECONDS_MAX: Final = 240.0
 # Marks a hang, or an error that is no `Exception`. Either would end the shrinking, too.
@@ -73,6 +81,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     kinds.add_argument("--site", action="store_true", help="simulate a whole site")
     kinds.add_argument("--links", action="store_true", help="simulate random faults of links")
     kinds.add_argument("--loads", action="store_true", help="simulate random loads of clients")
+    kinds.add_argument("--settings", action="store_true", help="simulate wrong variables")
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
         given.seeds = _SEEDS_DEFAULT
@@ -90,9 +99,8 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
     next_line = began + _PROGRESS_SECONDS
     report = Report()
     has_died = False
-    has_servers = any(
-        (given.servers, given.releases, given.marks, given.site, given.links, given.loads)
-    )
+    scenarios = (given.releases, given.marks, given.site, given.links, given.loads, given.settings)
+    has_servers = given.servers or any(scenarios)
     try:
         for part in run_many(
             partial(_run_batch, given, folder),
@@ -124,6 +132,9 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
             print(f"{count:6} {name}")
         call = "simulate_random_links" if given.links else "simulate_random_loads"
         _print_seeds(report, folder, call)
+    elif given.settings:
+        if not _print_settings(report, folder):
+            return 1
     else:
         for number, failure in enumerate(sorted(report.failures)):
             shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
@@ -153,6 +164,9 @@ def _run_batch(given: argparse.Namespace, folder: Path, seeds: range) -> Report:
     elif given.loads:
         run = simulate_random_load_seeds
         command.append("--loads")
+    elif given.settings:
+        run = simulate_wrong_setting_seeds
+        command.append("--settings")
     report = Report()
     for seed in seeds:
         repeat = shlex.join([*command, "--first", str(seed)])
@@ -202,6 +216,21 @@ def _print_releases(report: Report, folder: Path, call: str, limits: Sequence[st
     for name in (UNDER_A_LIMIT, *limits):
         print(f"{report.seen[name]:6} {name}")
     _print_seeds(report, folder, call)
+
+
+def _print_settings(report: Report, folder: Path) -> bool:
+    """Print the outcomes and the failures. Return whether a large batch has had every outcome."""
+    for name in sorted({*OUTCOMES, *report.seen}):
+        print(f"{report.seen[name]:6} {name}")
+    _print_seeds(report, folder, "simulate_wrong_settings")
+    for failure in sorted(report.failures)[:_SHRUNK_MAX]:
+        if failure.text.startswith("InvariantError"):
+            print(f"\nseed {failure.seed} also fails with {shrink_plan(failure.seed)}")
+    missing = [name for name in OUTCOMES if not report.seen[name]]
+    if missing and report.runs >= _BATCH_SEEDS_MIN:
+        print(f"These outcomes never happened: {', '.join(missing)}")
+        return False
+    return True
 
 
 def _print_seeds(report: Report, folder: Path, call: str) -> None:

@@ -1,0 +1,70 @@
+"""Drawn mistakes in the variables of hosts lose no write, and split no cluster."""
+
+import shutil
+
+import pytest
+
+from harness.runs.search import first_failure
+from harness.server_simulator.wrong_settings import (
+    OUTCOMES,
+    simulate_wrong_setting_seeds,
+    simulate_wrong_settings,
+)
+from harness.server_simulator.wrong_settings.plan import Plan, Step
+from rafthttp.member import assembly
+from rafthttp.member.membership import meetings, ranking, unused_stores
+
+pytestmark = pytest.mark.slow
+
+
+def plan_of(*steps):
+    return Plan(("application",) * 3, has_ids=False, cut=1, steps=steps)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_write_is_in_the_one_cluster_or_in_a_named_directory(seed):
+    simulate_wrong_settings(seed)
+
+
+@pytest.mark.wide
+def test_a_batch_of_seeds_passes_and_has_every_outcome():
+    report = simulate_wrong_setting_seeds(range(3, 53))
+    assert not report.failures
+    assert [outcome for outcome in OUTCOMES if not report.seen[outcome]] == []
+
+
+def test_a_member_that_has_just_joined_a_recovered_one_does_not_stop_for_an_old_one():
+    plan = plan_of(
+        *(Step(0, "start", host) for host in range(3)),
+        Step(8, "recover", 1),
+        Step(0, "start", 1),
+        Step(0, "replace", 2),
+        Step(0.5, "start", 2),
+        Step(0.6, "start", 0),
+    )
+    assert simulate_wrong_settings(0, plan)["replaced"] == 1
+
+
+def delete_stores(data_dir):
+    shutil.rmtree(data_dir)
+    return data_dir
+
+
+def rank_by_id(summary):
+    return summary.cluster_id
+
+
+PLANTED_BUGS = {
+    "met": (meetings, "why_outranked", lambda *_: None),
+    "wins": (ranking.ClusterSummary, "rank", property(rank_by_id)),
+    "kept": (unused_stores, "_is_of_user", lambda _: False),
+    "joined": (unused_stores, "_is_of_user", lambda _: True),
+    "nothing deleted": (assembly, "move_aside", delete_stores),
+}
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("rule", PLANTED_BUGS)
+def test_a_planted_bug_is_found(rule, monkeypatch):
+    monkeypatch.setattr(*PLANTED_BUGS[rule])
+    assert first_failure(simulate_wrong_settings, f"InvariantError: {rule}:") is not None

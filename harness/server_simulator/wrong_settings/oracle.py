@@ -111,7 +111,9 @@ class Oracle:
                 kind = min(self._kinds[cluster], _WITH_DATA)
                 if len(_servers(host).servers) > 1 or cluster in self._replaced:
                     kind = self._kinds[cluster]
-                if all(self._kinds[other] < kind for other in self._kinds if other != cluster):
+                # An empty cluster may come and go between two looks.
+                others = [self._kinds[other] for other in self._kinds if other != cluster]
+                if max(others, default=_EMPTY) < kind:
                     raise InvariantError(f"wins: {host.name} has stopped for a lesser cluster")
 
     # -- no two clusters stay ready after they have met

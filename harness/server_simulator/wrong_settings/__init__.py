@@ -163,8 +163,7 @@ class _Operator:
             if host.node is not None:
                 self._oracle.note_write(host)
                 await host.node.call(Ledger.add, number)
-                self._oracle.note_write(host)
-                self._oracle.acknowledged.add(number)
+                self._oracle.note_write(host, number)
                 failed_runs.record(self._loop.now, host.name, "has acknowledged", number)
 
     async def _replace_cluster(self, step: Step, first: Host) -> None:

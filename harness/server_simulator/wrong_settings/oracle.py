@@ -70,12 +70,17 @@ class Oracle:
         self._databases: dict[int, tuple[int, Path]] = {}
         self._kinds: dict[str, int] = {}
         self._ran_alone: set[str] = set()
+        self._has_acknowledged: set[str] = set()
         self._replaced: dict[str, str | None] = {}
 
-    def note_write(self, host: Host) -> None:
-        """Note that a host was asked to write, or has done so."""
-        if (cluster := cluster_of(host)) and host.node and host.node.raft.failure is None:
+    def note_write(self, host: Host, acknowledged: int | None = None) -> None:
+        """Note that a host was asked to write, or the number that it has acknowledged."""
+        if acknowledged is not None:
+            self.acknowledged.add(acknowledged)
+        if (cluster := cluster_of(host)) is not None:
             self._note_kind(cluster, _WITH_DATA)
+            if acknowledged is not None:
+                self._has_acknowledged.add(cluster)
 
     def note_replacement(self, new: str, old: str | None) -> None:
         """Note a recovery or a restore."""
@@ -108,7 +113,7 @@ class Oracle:
                     self._ran_alone.add(cluster)
         for host in self._hosts:
             if (cluster := cluster_of(host)) and _named_in(await host.probe("healthz"), host):
-                kind = min(self._kinds[cluster], _WITH_DATA)
+                kind = _WITH_DATA if cluster in self._has_acknowledged else _EMPTY
                 if len(_servers(host).servers) > 1 or cluster in self._replaced:
                     kind = self._kinds[cluster]
                 # An empty cluster may come and go between two looks.

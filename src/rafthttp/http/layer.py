@@ -340,16 +340,13 @@ class Layer:
     async def _ask_any(self, address: ServerAddress, op: str, body: bytes, timeout: float) -> bytes:
         """Have a server execute `op`, whichever cluster it belongs to, if it has the secret.
 
-        Returns:
-            The answer, or nothing if the server refuses, or is only a trusted host.
-
         Raises:
-            PeerUnreachableError: There is no response.
+            PeerUnreachableError: There is no response, a refusal, or only a trusted host.
         """
         client = self._client_of_no_cluster
         deadline = time.monotonic() + timeout
         if not await client.introduce(address, timeout):
-            return b""
+            raise PeerUnreachableError(f"{address} has not proved that it has the secret")
         response = await client.call(
             address,
             "PUT",
@@ -359,7 +356,9 @@ class Layer:
             response_size_bytes_max=INTRODUCTION_SIZE_BYTES_MAX,
             keep_alive=False,
         )
-        return response.body if response.status == 200 else b""
+        if response.status != 200:
+            raise PeerUnreachableError(f"{address} answered {response.status}")
+        return response.body
 
     async def _change(
         self,

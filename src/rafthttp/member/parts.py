@@ -13,6 +13,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Protocol
 
+import msgspec
+
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
@@ -164,7 +166,8 @@ class NodeParts:
             membership.error,
             membership.notes.has_left(configuration),
             self.layer.cluster_id,
-            needs_port=not is_reached and (membership.is_restoring or not is_only_voter(self.raft)),
+            needs_port=not is_reached
+            and not (membership.serves_at_once and is_only_voter(self.raft)),
             withheld=None if self.copy is None else self.copy.guard.withheld(),
         )
 
@@ -189,9 +192,13 @@ class NodeParts:
     async def overview(self) -> Overview:
         """Ask all members for their reports, and add what keeps this node from joining."""
         has_joined = self.is_member and not self.membership.is_joining
-        obstacle = None if has_joined else self.membership.obstacle
+        obstacle = self.meetings.obstacle or (None if has_joined else self.membership.obstacle)
         text = None if obstacle is None else obstacle.text
-        return await self.monitor.overview(text, self.membership.recovery_advice)
+        overview = await self.monitor.overview(text, self.membership.recovery_advice)
+        if (warning := self.membership.lone_warning) is None:
+            return overview
+        others = [] if overview.warnings is msgspec.UNSET else overview.warnings
+        return msgspec.structs.replace(overview, warnings=[warning, *others])
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""

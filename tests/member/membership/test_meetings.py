@@ -1,5 +1,6 @@
 """Members of two clusters meet, on real sockets: one cluster serves on, and no write is lost."""
 
+import asyncio
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 
@@ -220,10 +221,22 @@ async def test_of_two_members_with_data_one_stops_and_the_operator_can_choose_it
         assert "has data, too" in await hosts.refusal(loser)
         assert await hosts.orders(winner) == [f"order of {winner}"]
 
+        stopped, serving = [await hosts.nodes[host].overview() for host in (loser, winner)]
+        assert "To keep these data instead" in stopped.detail
+        assert "rafthttp recover" not in stopped.detail
+        assert serving.warnings == [f"None of the listed members has joined {serving.asked}"]
+
+        await hosts.stop(0, 1)
+        waiting = await hosts.start(loser, [0, 1])  # as after a power cut, before the other
+        await until(lambda: "has stopped for another cluster" in (waiting.join_error or ""))
+        assert waiting.leader is None
+        await hosts.start(winner, [0, 1])
+        await hosts.refusal(loser)
+
         await hosts.stop(0, 1)
         hosts.move_aside(winner)
-        await hosts.start(0, [0, 1])
-        await hosts.start(1, [0, 1])
+        await hosts.start(loser, [0, 1])
+        await hosts.start(winner, [0, 1])
         await hosts.are_one_cluster(0, 1)
         assert await hosts.orders(winner) == [f"order of {loser}"]
 

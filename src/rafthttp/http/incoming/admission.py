@@ -108,9 +108,8 @@ def _may_send(role: Role, request: Request) -> bool:
 class Conflict:
     """Reports that members of another cluster, with the same secret, count this server as theirs.
 
-    That happens when a node lost its disk and its list of members, and so began a cluster of its
-    own; or when an old member runs beside a recovered cluster. The cluster ids keep the two logs
-    apart, but clients may write to the wrong one, so a person must decide.
+    The cluster ids keep the two logs apart, but clients may write to the wrong one. A `Node` then
+    stops one of the two, if it can tell which (`member/membership/ranking.py`).
     """
 
     def __init__(self) -> None:

@@ -89,7 +89,7 @@ class Meetings:
         notes = self._membership.notes
         if notes.rivals or is_only_voter(self._raft):
             await self._ask({*notes.rivals, *self._list_addresses(lambda _: True)})
-        if notes.rivals and self.obstacle is None:
+        if notes.rivals and not (self.obstacle or self._membership.is_held):
             await notes.set_rivals(())
 
     async def ask_before_join(self, timeout: float) -> None:
@@ -131,7 +131,9 @@ class Meetings:
         raft = self._raft
         if self.obstacle is not None or raft.state is State.SHUTDOWN or not self._layer.cluster_id:
             return False
-        return raft.state is State.LEADER or self._membership.has_place_in(raft.get_configuration())
+        membership = self._membership
+        is_member = membership.has_place_in(raft.get_configuration())
+        return is_member or membership.is_held or raft.state is State.LEADER
 
     def _is_silent(self, server: Server) -> bool:
         """Return whether this member should hear from a server, but does not."""
@@ -181,10 +183,13 @@ class Meetings:
             return
         try:
             body = msgspec.json.encode(sent)
-            other = _decode_summary(await self._layer._ask_any(address, MEET, body, ANSWER_SECONDS))
-        except (PeerUnreachableError, msgspec.MsgspecError):  # no member of any cluster is there
+            answer = await self._layer._ask_any(address, MEET, body, ANSWER_SECONDS)
+            other = _decode_summary(answer) if answer else None
+        except (PeerUnreachableError, msgspec.MsgspecError):
             return
-        if (own := await self._summarize()) is not None:  # it may have taken a write meanwhile
+        if other is None:  # that server has no cluster
+            self._membership.silent_rivals.discard(address)
+        elif (own := await self._summarize()) is not None:  # it may have taken a write meanwhile
             await self._compare(own, other)
 
     async def _compare(self, own: ClusterSummary, other: ClusterSummary) -> None:
@@ -206,7 +211,12 @@ class Meetings:
             text = self._advise(own, other, reason)
             _log.error("%s has stopped: %s", own.id, text, extra=event("second_cluster"))
             await self._stop(text, "has stopped, because another cluster serves", other)
-        elif other.has_data and why_outranked(other, own) and self._log_limit.allow(other.id):
+        else:
+            self._serve_on(own, other)
+
+    def _serve_on(self, own: ClusterSummary, other: ClusterSummary) -> None:
+        self._membership.silent_rivals -= other.addresses
+        if other.has_data and why_outranked(other, own) and self._log_limit.allow(other.address):
             _log.warning(
                 "%s: %s at %s has the data of another cluster, %s, and stops. This cluster lacks"
                 " those data. The log of that member says how to choose",

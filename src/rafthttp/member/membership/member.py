@@ -82,11 +82,15 @@ class Membership:
         notes: Says whether an earlier run has left the cluster, or was still joining.
         has_state: Whether its stores have the state of a member.
         is_restoring: Whether that state is a backup that no other listed server has yet.
+        is_single: Whether it is the only member in that state.
 
     Attributes:
         has_state: A node without state may be a voter that lost its disk. It may have voted in the
             current term, and only its cluster can make sure that its forgotten votes no longer
             count (S62). So its server answers no member until the node has joined the cluster.
+        is_held: Whether this single member has stopped for another cluster in an earlier run, and
+            must hear from that cluster's listed addresses before it serves again.
+        silent_rivals: Those of these addresses that have not answered yet (`meetings.py`).
         is_joining: Whether this node is looking for its cluster, or is asking to be added or moved.
         error: Why that has not succeeded yet, or None.
         check_server: If it is set, this node forms or joins no cluster with a server that fails it.
@@ -103,6 +107,7 @@ class Membership:
         *,
         has_state: bool,
         is_restoring: bool = False,
+        is_single: bool = False,
     ) -> None:
         self._id = config.local_id
         self._empty_seconds = EMPTY_SECONDS * max(1.0, config.election_timeout)
@@ -118,6 +123,8 @@ class Membership:
         self.has_state = has_state
         self.is_restoring = is_restoring
         self._other_members = [member for member in members if member != address]
+        self.silent_rivals = set(self._other_members if is_single else ()) & set(notes.rivals)
+        self.is_held = bool(self.silent_rivals)
         self.is_joining = False
         self.error: str | None = None
         self.check_server: ServerCheck | None = None
@@ -175,7 +182,20 @@ class Membership:
                 " snapshots aside and let the node join its cluster again"
             )
         is_restoring = restore_stage is not None and len(members) > 1
-        return cls(config, address, members, notes, has_state=has_state, is_restoring=is_restoring)
+        return cls(
+            config,
+            address,
+            members,
+            notes,
+            has_state=has_state,
+            is_restoring=is_restoring,
+            is_single=stores.has_only_member(server_id),
+        )
+
+    @property
+    def serves_at_once(self) -> bool:
+        """Whether the server may vote and lead, without waiting for the answers of others."""
+        return self.has_state and not (self.is_restoring or self.is_held)
 
     def start(
         self,
@@ -200,12 +220,7 @@ class Membership:
         tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         own_server = latest.configuration.get(self._id)
-        if (
-            self.has_state
-            and not self.is_restoring
-            and own_server
-            and own_server.address != ON_THE_MOVE
-        ):
+        if self.serves_at_once and own_server and own_server.address != ON_THE_MOVE:
             if own_server.address != self._address:
                 transport._isolate(is_isolated=True)
                 self._may_join.clear()
@@ -214,6 +229,8 @@ class Membership:
             work = self._find_or_refuse_cluster(introduction)
         elif self.is_restoring:
             work = self._begin_restored_cluster(raft)
+        elif self.is_held:
+            work = self._wait_for_rivals(raft)
         elif self.notes.pending:
             work = self._join((*self.notes.pending, *self.members))  # a stop interrupted it
         elif not self.is_member(latest):
@@ -344,6 +361,16 @@ class Membership:
         )
 
     @property
+    def lone_warning(self) -> str | None:
+        """For the dashboard, that this node is a cluster of its own without having declared it."""
+        assert self._raft is not None, "`start` comes first"
+        if self.why_alone is not None:
+            return f"{self._id} runs alone, without a list of members"
+        if self._other_members and len(self._raft.get_configuration().configuration.servers) == 1:
+            return f"None of the listed members has joined {self._id}"
+        return None
+
+    @property
     def recovery_advice(self) -> str:
         """Why no leader can come, and what to do; or empty."""
         return "" if self._finder is None else advise_recovery(self._finder.lost_voters)
@@ -373,8 +400,8 @@ class Membership:
         return self._has_copy_in(self._raft.get_configuration())
 
     def _has_copy_in(self, latest: LatestConfiguration) -> bool:
-        is_kept_out = self.is_restoring or self._twin_text or self.notes.has_left(latest)
-        return self.has_state and not is_kept_out and latest.configuration.get(self._id) is not None
+        is_kept_out = not self.serves_at_once or self._twin_text or self.notes.has_left(latest)
+        return not is_kept_out and latest.configuration.get(self._id) is not None
 
     @property
     def _has_left_text(self) -> str:
@@ -501,15 +528,31 @@ class Membership:
         await wait_until_empty(self._layer, self._other_members, self._report_wait)
         # This comes first: once another server has joined, a restart could never pass the check.
         await raft.write_values({RESTORE: None})
-        await raft.readmit(LogPosition(0, 0))  # it has forgotten no vote
         _log.info("%s: begins cluster %s from a backup", self._id, self._layer.cluster_id)
+        await self._lead_alone(raft)
+        while is_only_voter(raft):  # noqa: ASYNC110
+            await asyncio.sleep(PAUSE_SECONDS)
+        self.is_restoring = False
+
+    async def _wait_for_rivals(self, raft: Raft) -> None:
+        """Lead again once the cluster for which this member has stopped is known to be gone."""
+        while self.silent_rivals:
+            self._report_wait(
+                f"it has stopped for another cluster before, which does not answer now. Start"
+                f" {', '.join(sorted(self.silent_rivals))}, with empty data directories if you have"
+                f" chosen the data of {self._id}. If they are gone for good, take them off its list"
+            )
+            await asyncio.sleep(PAUSE_SECONDS)
+        await self.notes.set_rivals(())
+        self.is_held = False
+        await self._lead_alone(raft)
+
+    async def _lead_alone(self, raft: Raft) -> None:
+        await raft.readmit(LogPosition(0, 0))  # it has forgotten no vote
         if self._has_moved(raft.get_configuration()):
             await self._join(self.members)
         self.is_joining = False
         self.error = None
-        while is_only_voter(raft):  # noqa: ASYNC110
-            await asyncio.sleep(PAUSE_SECONDS)
-        self.is_restoring = False
 
     def _has_moved(self, latest: LatestConfiguration) -> bool:
         """Return whether the configuration has this node at another address, and log that."""

@@ -35,6 +35,7 @@ one server a wrong time of day. `queues` runs tasks and broadcasts, and `local_r
 hosts read under their leases. In `two_clusters`, clients meet the members of another cluster.
 In `bursts`, they send so many calls at once that members carry them out in large batches.
 `random_loads` draws clients, their calls, and the speeds of links and disks.
+`wrong_settings` starts hosts with missing, misspelt or wrong variables.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

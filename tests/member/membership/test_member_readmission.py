@@ -71,11 +71,11 @@ class Servers:
         self.nodes: dict[str, Node] = {}
         self.fsms: dict[str, Written] = {}
 
-    async def start_cluster(self, *names: str) -> None:
-        """Form a cluster of n1, n2 and so on, and start all."""
+    async def start_cluster(self, *names: str, members: tuple[str, ...] = ()) -> None:
+        """Form a cluster of n1, n2 and so on, and start all; see `node` for `members`."""
         form_cluster(self._directory, [address_of(self._sockets[name]) for name in names])
         for name in names:
-            await self.start(name)
+            await self.start(name, *members)
 
     def node(self, name: str, *members: str) -> Node:
         """Create a node with the addresses of these members, by default of n1 to n5."""
@@ -268,7 +268,7 @@ async def test_a_server_taken_for_another_cluster_is_not_sent_the_log_of_its_old
     monkeypatch.setattr(membership, "EMPTY_SECONDS", 0.1)
     async with servers_in(tmp_path) as servers:
         may_join.set()
-        await servers.start_cluster("n1", "n2", "n3")
+        await servers.start_cluster("n1", "n2", "n3", members=("n1", "n2", "n3"))
         await servers.on_leader(lambda raft: raft.apply(b"old", timeout=5))
         old_cluster = servers.nodes["n1"].cluster_id
         await servers.on_leader(lambda raft: raft.leadership_transfer(timeout=5))

@@ -52,6 +52,8 @@ class MemberFinder:
         old_addresses: While no leader is known, which members have moved, and what to do; or empty.
         lost_voters: The voters that run without their data, if no leader can come without them.
         waits_to_join: Returns whether the node has no state, and its cluster has not added it.
+        must_form: Whether it waits in vain: all listed servers are empty by now, or have formed a
+            cluster that counts on this one.
         suspects_move: Set it to ask once although a leader is known.
         on_committed: Gets the members that a leader names, while this node knows no leader.
     """
@@ -74,6 +76,7 @@ class MemberFinder:
         self.old_addresses = ""
         self.lost_voters: tuple[ServerID, ...] = ()
         self.waits_to_join: Callable[[], bool] = lambda: False
+        self.must_form = False
         self.suspects_move = False
         self.on_committed: Callable[[CommittedMembers], None] = lambda _: None
 
@@ -109,6 +112,10 @@ class MemberFinder:
         own = self._introduction()
         others = [address for address in own.members if address != own.address]
         answers = await asyncio.gather(*(ask(self._layer, address) for address in others))
+        heard = [answer for answer in answers if isinstance(answer, Introduction)]
+        empty_count = sum(server.stage is Stage.EMPTY for server in (own, *heard))
+        is_founder = any(server.first and server.first.names(own) for server in heard)
+        self.must_form = is_founder or empty_count == len(own.members)
         found = (answer.lost_voters for answer in answers if isinstance(answer, Introduction))
         return max(found, key=len, default=())
 

@@ -69,6 +69,10 @@ _JOIN_TASK: Final = "forms or joins the cluster"
 _WhyNotJoin: TypeAlias = Callable[[ServerAddress, Introduction], Awaitable[str | None]]
 
 
+class _ClusterGoneError(Exception):
+    """The servers that were asked to add this one are all empty now."""
+
+
 class Membership:
     """The membership of one node: how it becomes a member, moves and leaves.
 
@@ -486,13 +490,22 @@ class Membership:
     async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
         """Form the cluster with the listed servers, or join it if it exists."""
         assert self._raft is not None, "`start` comes first"
-        step = await find_cluster(
-            self._ask_server, introduction, self._dialled_by, self._report_wait
-        )
-        if isinstance(step, JoinCluster):
-            # The others as well: this one may be gone when the node asks.
-            await self._join((step.address, *self.members))
-            return
+        assert self._finder is not None, "as above"
+        while True:
+            step = await find_cluster(
+                self._ask_server, introduction, self._dialled_by, self._report_wait
+            )
+            if not isinstance(step, JoinCluster):
+                break
+            self._finder.must_form = False
+            try:
+                # The others as well: this one may be gone when the node asks.
+                await self._join((step.address, *self.members))
+            except _ClusterGoneError:
+                self._asked_members = ()
+                await self.notes.end_join(None)
+            else:
+                return
         if isinstance(step, Adopt):
             first = step.first
         else:
@@ -582,6 +595,8 @@ class Membership:
         others = [member for member in dict.fromkeys(members) if member != layer.address]
 
         def choose_members() -> Sequence[ServerAddress]:
+            if not self.has_state and self._finder and self._finder.must_form:
+                raise _ClusterGoneError
             if not self._asked_members:
                 self.error = None  # it is about the search for the cluster, which has ended
             self._asked_members = self._members_to_ask(raft, others)
@@ -605,6 +620,8 @@ class Membership:
         readmit = None if self.has_state else on_readmitted
         try:
             await join(layer, self._id, choose_members, self._timeout, on_error, readmit)
+        except _ClusterGoneError:
+            raise
         except Exception as error:  # for `Node.join_error`; the supervisor logs it
             self._report_error(f"stopped joining after an internal error: {error!r}")
             raise

@@ -12,7 +12,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from rafthttp.member.membership.notes import RIVALS
+from rafthttp.member.membership.notes import DIRECTORY_ID, FIRST_CONFIGURATION, RIVALS
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import DataDirectoryError, StorageError
@@ -82,6 +82,16 @@ def may_move_aside(settings: NodeSettings, log: LogStore, search: DataSearch) ->
         and not Replacement.read(log).time_ns
         and any(member != settings.address for member in settings.members or ())
     )
+
+
+def list_kept_values(log: LogStore) -> dict[bytes, bytes | None]:
+    """Return the values that the new stores take over from the unused ones.
+
+    Others may have formed a cluster with this directory, just before it ran alone. It has forgotten
+    no vote of that cluster, which may have no majority without it.
+    """
+    has_voted_as_founder = log.get(FIRST_CONFIGURATION) is not None
+    return {DIRECTORY_ID: None if has_voted_as_founder else log.get(DIRECTORY_ID)}
 
 
 def move_aside(data_dir: Path) -> Path:

@@ -45,6 +45,22 @@ def test_a_member_that_has_just_joined_a_recovered_one_does_not_stop_for_an_old_
     assert simulate_wrong_settings(0, plan)["replaced"] == 1
 
 
+def test_a_new_member_forms_the_cluster_once_those_that_it_asks_to_add_it_are_empty():
+    alone = ("MEMBERS missing", "DATA_DIR missing")
+    plan = plan_of(
+        Step(0, "start", 1, alone),
+        Step(0, "start", 2, alone),
+        Step(1, "start", 0),
+        Step(1, "start", 1),
+        Step(1, "start", 2),
+    )
+    assert simulate_wrong_settings(0, plan)["served"]
+
+
+def test_founders_that_ran_alone_before_they_heard_of_their_cluster_still_adopt_it():
+    assert simulate_wrong_settings(10135)["served"]
+
+
 def delete_stores(data_dir):
     shutil.rmtree(data_dir)
     return data_dir

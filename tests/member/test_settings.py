@@ -69,7 +69,7 @@ def test_other_settings_are_read_as_people_write_them() -> None:
     assert Node(NoState, carrier="WebSocket", scheme="HTTPS", timeout="1m").timeout == 60
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize(
     ("line", "is_refused"),
     [
@@ -87,5 +87,5 @@ def test_other_settings_are_read_as_people_write_them() -> None:
 )
 def test_a_list_that_is_only_in_an_env_file_is_refused(line, is_refused, encoding, tmp_path):
     (tmp_path / ".env").write_text(f"{line}\r\nDEBUG=1\r\n", encoding)
-    with pytest.raises(ConfigError, match="load_dotenv") if is_refused else nullcontext():
-        refuse_unread_env_file(tmp_path)
+    with pytest.raises(ConfigError, match="file, load it") if is_refused else nullcontext():
+        refuse_unread_env_file("load it", tmp_path)

@@ -28,6 +28,11 @@ from rafthttp.support.variables import VARIABLES, refuse_misspelt_variables
         ("RAFTHTTP_TLS_CRT", "TLS_CERT"),
         ("RAFTHTTP_WORKER", "WORKERS"),
         ("RAFTHTTP_URI", "URL"),
+        *((f"RAFTHTTP_TLS_{name}_FILE", f"TLS_{name}") for name in ("CERT", "KEY", "CA")),
+        *((f"RAFTHTTP_{name}", f"{name}_FILE") for name in ("TOKEN", "SECRET", "CLIENT_KEY")),
+        *((name, "DATA_DIR") for name in ("RAFTHTTP_DATA", "RAFTHTTP_DATA_PATH", "rafthttp_data")),
+        ("RAFTHTTP_MEMBERS_LIST", "MEMBERS"),
+        ("RAFTHTTP_TLS", "TLS_CA or RAFTHTTP_TLS_CERT or RAFTHTTP_TLS_KEY"),
     ],
 )
 def test_a_near_miss_is_refused_with_the_right_name(monkeypatch, name, meant):
@@ -50,7 +55,7 @@ def test_what_kubernetes_and_docker_set_for_a_service_passes(monkeypatch):
 
 def test_ours_and_those_of_other_programs_pass(monkeypatch):
     others = ("RAFT_MEMBERS", "MEMBERS", "RAFTHTTP", "RAFTHTTP_IP", "RAFTHTTP_UID", "HTTP_PROXY")
-    for name in (*VARIABLES, *others, "RAFTHTTP_IMAGE", "RAFTHTTP_VERSION", "RAFTHTTP_SECRET"):
+    for name in (*VARIABLES, *others, "RAFTHTTP_IMAGE", "RAFTHTTP_VERSION"):
         monkeypatch.setenv(name, "1")
     refuse_misspelt_variables()
 
@@ -59,6 +64,7 @@ def test_ours_and_those_of_other_programs_pass(monkeypatch):
 def test_each_variable_that_the_deployments_and_the_tools_name_passes(monkeypatch):
     folders = ("deploy", "harness", "bench", "examples", "tools", "src/rafthttp/testing")
     files = [file for name in folders for file in (ROOT / name).rglob("*") if file.is_file()]
+    files = [file for file in files if "wrong_settings" not in file.parts]  # misspelt on purpose
     texts = (file.read_bytes() for file in files if file.suffix != ".pyc")
     names = {name for text in texts for name in re.findall(rb"\bRAFTHTTP_\w*[A-Z]\b", text)}
     assert b"RAFTHTTP_MEMBERS" in names

@@ -33,6 +33,14 @@ def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
     add_tls(parser)
 
 
+def check_env_file(members: str | None) -> None:
+    """Raise `ConfigError` if a command without an application has its members only in `.env`."""
+    from rafthttp.member.settings import refuse_unread_env_file  # the help needs no member
+
+    if members is None:
+        refuse_unread_env_file("export its variables first, as with `set -a; . ./.env; set +a`")
+
+
 def list_missing_options(listen: str, advertise: str | None, *, lacks_secret: bool) -> list[str]:
     """Return a sentence for each option without which members on other machines cannot connect."""
     host, _ = host_and_port(listen)

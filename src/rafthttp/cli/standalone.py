@@ -14,6 +14,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from rafthttp.cli.member_settings import (
+    check_env_file,
     is_loopback,
     is_unspecified,
     list_missing_options,
@@ -45,6 +46,7 @@ def complete_options(options: Namespace) -> str:
             " 127.0.0.1:8100, or name your application's node as MODULE:NODE",
             ExitCode.USAGE,
         )
+    check_env_file(options.members)
     members = parse_addresses(options.members or "", "--members")
     _check_reachable(options, has_members=bool(members))
     check_path(options.path, _PAGE_PATHS, "the dashboard")

@@ -1,13 +1,14 @@
 """Read the compiled code of functions, to learn what they use without running them.
 
-The checks of a release need that for migrations and tasks. It changes nothing.
+The checks of a release need that for migrations and tasks, and a node's default directory
+needs the name of its variable. It changes nothing.
 """
 
 from __future__ import annotations
 
 import dis
 from collections.abc import Iterator
-from types import CodeType, FunctionType
+from types import CodeType, FrameType, FunctionType
 from typing import Any, Final
 
 _BEHAVIOUR: Final = (
@@ -47,6 +48,15 @@ def list_imports(code: CodeType) -> Iterator[str]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from list_imports(constant)
+
+
+def find_assigned_variable(frame: FrameType) -> str:
+    """Return the variable that the running statement of a module assigns to, or nothing."""
+    for step in dis.get_instructions(frame.f_code):
+        if step.offset > frame.f_lasti and step.opname in ("STORE_NAME", "STORE_GLOBAL"):
+            line = step.positions and step.positions.lineno
+            return str(step.argval) if line and line <= frame.f_lineno else ""
+    return ""
 
 
 def list_used_variables(function: FunctionType) -> Iterator[str]:

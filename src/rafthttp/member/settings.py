@@ -8,7 +8,6 @@ anywhere.
 from __future__ import annotations
 
 import asyncio
-import codecs
 import logging
 import os
 import re
@@ -237,21 +236,22 @@ async def open_identity(
     return identity
 
 
-def refuse_unread_env_file(*directories: Path) -> None:
-    """Raise `ConfigError` if the members are only in `.env`, as pydantic-settings leaves them."""
+def refuse_unread_env_file(cure: str, *directories: Path) -> None:
+    """Raise `ConfigError` if the members are only in `.env`, as pydantic-settings leaves them.
+
+    The file may be in the working directory, or in one of `directories`.
+    """
     if "RAFTHTTP_MEMBERS" in os.environ:
         return
-    for path in (directory / ".env" for directory in directories):
+    for path in (directory / ".env" for directory in (Path(), *directories)):
         with suppress(OSError):
-            content = path.read_bytes() if path.is_file() else b""
-            is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-            text = content.decode("utf-16" if is_utf_16 else "utf-8-sig", "replace")
-            if _MEMBERS_IN_ENV_FILE.search(text):
+            if path.is_file() and _MEMBERS_IN_ENV_FILE.search(
+                path.read_text("utf-8-sig", "replace")
+            ):
                 raise ConfigError(
                     f"{path.absolute()} has RAFTHTTP_MEMBERS, but the environment has not, so this"
-                    " node would run alone. To use the file, call load_dotenv() in the module of"
-                    " the node. Without `rafthttp member`, uvicorn's --env-file .env works too. To"
-                    " run alone, export an empty RAFTHTTP_MEMBERS"
+                    f" node would run alone. To use the file, {cure}. To run alone, export an empty"
+                    " RAFTHTTP_MEMBERS"
                 )
 
 

@@ -1,4 +1,4 @@
-"""Notice writes that a node has taken in its default directory, while its settings were missing."""
+"""Notice writes that a node has taken in its default directory, before it got its settings."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def check_left_data(default_dir: Path, arguments: NodeSettings) -> None:
     """Name the default directory if it has the user's data, and a member uses another. It blocks.
 
     A node that was tried without any settings may go on to a trial cluster on this machine, or to a
-    directory of the user's choice. That only gives a warning, at the first start.
+    directory of the user's choice. That only gives a warning.
 
     Raises:
         ConfigError: the writes were meant for this member's cluster.
@@ -39,20 +39,16 @@ def check_left_data(default_dir: Path, arguments: NodeSettings) -> None:
         if not search.has_found:
             return
         stored = get_configuration(store, FileSnapshotStore(default_dir / SNAPSHOTS))
+        text = f"this node has run alone, and {default_dir} has writes that {named_dir} lacks. " + (
+            "The second directory has data, too. To go on with those, rename the first one"
+            if has_data(named_dir)
+            else "To go on with them, set RAFTHTTP_DATA_DIR or data_dir= to the first directory. To"
+            " begin empty, rename it"
+        )
         # An address in the code may be a default for such a try.
         had_address = arguments.address is None and any(
             server.address == settings.address for server in stored.configuration
         )
         if settings.members and (had_address or not settings.is_on_loopback):
-            raise ConfigError(
-                f"this node has run alone without RAFTHTTP_DATA_DIR, and {default_dir} has writes"
-                f" that {named_dir} lacks. To go on with those data, set RAFTHTTP_DATA_DIR or"
-                " data_dir= to that directory. To go on without them, rename it"
-            )
-        if not has_data(named_dir):
-            _log.warning(
-                "%s is empty, and this node's earlier data stay in %s. To go on with those, stop"
-                " the node, and replace the first directory by the second",
-                named_dir,
-                default_dir,
-            )
+            raise ConfigError(text)
+        _log.warning("%s", text)

@@ -48,7 +48,6 @@ async def starting_as_only_member(
             `DefaultDir.check`.
     """
     default_dir = host.default_dir
-    default_dir.check(arguments)
     if default_dir.application is None or default_dir.is_in_test:
         yield
         return
@@ -71,16 +70,18 @@ async def starting_as_only_member(
                 f"a member of the node in {file.real} runs on this host with other data, and would"
                 " never get this program's writes. Call `Client(node)` in place of starting the"
                 " node, with the RAFTHTTP_ variables of that member. For a separate state, run this"
-                f" program with {VARIABLE}=member"
+                f" program with {VARIABLE}=member and a RAFTHTTP_DATA_DIR of its own"
             )
+    default_dir.check(arguments)
     if launch.test_hook is None:  # `rafthttp dev` always begins empty
         for directory in default_dir.list_used():
             await asyncio.to_thread(check_left_data, directory, arguments)
     yield
     if settings.data_dir is not None or host.has_own_stores:
         show_presence(stack, file, (*key, "script" if is_lone_script else "served"))
-    if settings.has_default_dir and settings.data_dir is not None:
-        default_dir.remember(settings.data_dir)
+    if launch.test_hook is None:
+        default_dir.remember(settings)
+    if settings.has_default_dir:
         log_to_server()
         # Web servers show no lower level by default.
         _log.warning(

@@ -48,7 +48,7 @@ VARIABLES: Final = tuple(
     )
 )
 
-_OTHER_SPELLINGS: Final = (("ADDR", "ADDRESS"), ("DIRECTORY", "DIR"))
+_OTHER_SPELLINGS: Final = (("ADDR", "ADDRESS"), ("DIRECTORY", "DIR"), ("PATH", "DIR"))
 
 _OF_A_SERVICE: Final = re.compile(rf"{_PREFIX}(_\w+)?_(PORT|SERVICE_HOST|NAME|ENV)(_\w+)?")
 """Kubernetes and Docker's links set these for a service named `rafthttp` or `rafthttp-…`."""
@@ -61,15 +61,16 @@ def refuse_misspelt_variables() -> None:
     """Raise `ConfigError` if the environment has a variable that nearly is one of ours."""
     for given in list(os.environ):
         if (meant := _find_meant(given)) is not None and os.environ.get(given, "").strip():
+            hint = ". Its value must be the path of a file" if meant.endswith("_FILE") else ""
             raise ConfigError(
                 f"the environment has the variable {given!a}, which raft-http would ignore. Rename"
-                f" it to {meant}, or unset it"
+                f" it to {meant}, or unset it{hint}"
             )
 
 
 @cache
 def _find_meant(name: str) -> str | None:
-    """Return our variable of which a name is a near miss, or None."""
+    """Return our variables of which a name is a near miss, or None."""
     letters = _keep_letters(name)
     lacks_prefix = len(set(_PREFIX) - set(letters[: len(_PREFIX) + 2])) > 1
     if lacks_prefix or name in VARIABLES or _OF_A_SERVICE.fullmatch(name):
@@ -81,7 +82,16 @@ def _find_meant(name: str) -> str | None:
     typos_max = sum(len(ending) >= length for length in _LETTERS_FOR_TYPOS)
     if letters.endswith(ending) and not letters.startswith(_PREFIX):  # the prefix has the typo
         typos_max = max(typos_max, 1)
-    return meant if typos <= typos_max else None
+    if typos <= typos_max:
+        return meant
+    longer = [one for one in VARIABLES if _drop_last_word(one) == letters != _PREFIX]
+    shorter = [one for one in VARIABLES if _keep_letters(one) == _drop_last_word(name)]
+    return " or ".join(longer + shorter) or None
+
+
+def _drop_last_word(name: str) -> str:
+    """Return the letters of a name without its last word."""
+    return _keep_letters(name.rpartition("_")[0])
 
 
 def _keep_letters(name: str) -> str:

@@ -137,16 +137,52 @@ def test_each_way_to_serve_an_application_goes_on_in_one_named_directory(termina
     assert len(set(directories)) == 1
 
 
-def test_applications_that_share_a_factory_have_their_own_data(terminal):
-    for target in ("state:create", "factory:create", "factory:second"):
-        assert count(terminal, f"uvicorn --factory {target}")[0] == 1
+def test_another_caller_of_a_factory_is_refused_until_it_says_which_data_it_means(terminal):
+    _, old = count(terminal, "uvicorn --factory factory:create")
+    refusal = run(terminal, "timeout 60 uvicorn --factory state:create", 3)
+    assert f"{old} has data" in refusal
+    assert f"{old} has data" in run(terminal, "python cron.py made:node", 1)
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={old} python cron.py made:node") == "2"
+    state = terminal.directory / "state.py"
+    state.write_text(STATE.replace("Count", "Number"))
+    assert f"{old} has data" in run(terminal, "timeout 60 uvicorn --factory factory:create", 3)
 
 
 def test_each_node_has_its_own_data(terminal):
     shutil.copy(terminal.directory / "made.py", terminal.directory / "twin.py")
-    for target in ("shop:node", "shop:other", "made:node", "twin:node"):
+    for target in ("shop:node", "shop:other", "made:node"):
         assert first_line(terminal, f"python cron.py {target}") == "1"
-    assert first_line(terminal, "python cron.py shop:other") == "2"
+    own = run(terminal, "python cron.py twin:node", 1).split()[-1]
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={own} python cron.py twin:node") == "1"
+    for target in ("shop:other", "made:node", "twin:node"):
+        assert first_line(terminal, f"python cron.py {target}") == "2"
+
+
+def test_a_node_keeps_its_data_through_edits_of_its_module(terminal):
+    assert first_line(terminal, CRON) == "1"
+    edits = ("new = Node(Count)\nnode = Node(\n  Count, path='/a'\n)", "node = make_node()")
+    for number, text in enumerate(edits, 2):
+        (terminal.directory / "shop.py").write_text(f"from state import *\n{text}")
+        assert first_line(terminal, CRON) == str(number)
+
+
+def test_a_renamed_node_in_the_next_release_is_refused(terminal, tmp_path):
+    deploy(tmp_path / "current", tmp_path / "releases/1")
+    old = NAMED.search(run(terminal, CRON))[1]
+    deploy(tmp_path / "current", tmp_path / "releases/2")
+    terminal.directory = tmp_path / "releases/2"
+    (terminal.directory / "shop.py").write_text("from state import *\nraft = Node(Count)")
+    assert f"{old} has data" in run(terminal, "python cron.py shop:raft", 1)
+
+
+def test_programs_without_a_file_stay_in_memory(terminal):
+    (terminal.directory / "typed").write_text(
+        "from state import *\n"
+        "for node in Node(Count), make_node():\n"
+        "    with node.in_thread(), Client(node) as client: print(client.call(Count.up))\n"
+    )
+    for command in ('python -c "$(cat typed)"', 'python -c "$(cat typed)"', "python - <typed"):
+        assert run(terminal, command) == "1\n1\n"
 
 
 def test_tests_and_the_nodes_of_a_scripts_functions_stay_in_memory(terminal):
@@ -210,8 +246,19 @@ def test_a_script_with_other_data_than_the_running_member_is_refused(terminal, t
         assert "Call `Client(node)`" in run(terminal, f"{others} {CRON}", 1)
     assert first_line(terminal, f"{settings} python call.py") == "1"
     assert first_line(terminal, "python cron.py shop:other") == "1"
-    assert first_line(terminal, f"RAFTHTTP_ROLE=member {CRON}") == "1"
+    assert first_line(terminal, f"RAFTHTTP_ROLE=member RAFTHTTP_DATA_DIR=own {CRON}") == "1"
     running.stop()
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR=own {CRON}") == "2"
+
+
+def test_a_start_that_lacks_the_directory_of_the_last_one_is_refused(terminal):
+    named = f"RAFTHTTP_DATA_DIR=data {CRON}"
+    assert first_line(terminal, named) == "1"
+    for command in ("timeout 60 rafthttp member shop:node", CRON):
+        refusal = run(terminal, command, 1)
+        assert f"last ran from {terminal.directory}/data," in refusal
+    assert run(terminal, named) == "2\n"
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={refusal.split()[-1]} {CRON}") == "1"
     assert first_line(terminal, CRON) == "2"
 
 
@@ -244,8 +291,11 @@ def test_a_member_among_other_hosts_is_refused_while_the_default_directory_has_w
 
 def test_a_node_that_was_tried_without_settings_names_the_data_that_it_leaves(terminal):
     directory = NAMED.search(run(terminal, CRON))[1]
-    assert f"earlier data stay in {directory}" in run(terminal, f"RAFTHTTP_DATA_DIR=data {CRON}")
-    assert run(terminal, f"RAFTHTTP_DATA_DIR=data {CRON}") == "2\n"
+    named = f"RAFTHTTP_DATA_DIR=data {CRON}"
+    assert f"{directory} has writes that data lacks. To go on with them" in run(terminal, named)
+    assert "To go on with those, rename the first one" in run(terminal, named)
+    shutil.move(directory, f"{directory}.old")
+    assert run(terminal, named) == "3\n"
 
 
 @pytest.mark.parametrize("setting", ["RAFTHTTP_DATA_DIR=data", "RAFTHTTP_MEMBERS=127.0.0.1:8000"])
@@ -261,4 +311,7 @@ def test_members_that_are_only_in_an_env_file_are_refused_outside_of_tests(termi
         assert "call load_dotenv()" in run(terminal, command, 1)
     assert first_line(terminal, f"RAFTHTTP_MEMBERS= {CRON}") == "1"
     run(terminal, "python -m unittest test_shop.py")
-    terminal.start("rafthttp member --listen 127.0.0.1:8100").wait_for("URL for your settings")
+    member = "rafthttp member --listen 127.0.0.1:8100"
+    for command in (member, "rafthttp serve --id n1 --listen 127.0.0.1:8100 --in-memory"):
+        assert "export its variables" in run(terminal, f"timeout 60 {command}", 1)
+    terminal.start(f"{member} --members 127.0.0.1:8100").wait_for("URL for your settings")

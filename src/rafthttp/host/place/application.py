@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -11,12 +12,13 @@ from types import FrameType
 from typing import Final
 
 from rafthttp.host.place.origin import MAIN_NAMES
+from rafthttp.interpreter.bytecode import find_assigned_variable
 from rafthttp.interpreter.frames import callers, module_of, read_variable
 from rafthttp.member.linked_names import list_linked_names
 from rafthttp.system import HAS_MEMBER_PROCESS
 
 _COUNT_VARIABLE: Final = "__rafthttp_owned_nodes__"
-"""The variable in which a module counts the nodes that its import has created, also in calls."""
+"""The variable in which a module counts the nodes of its import, by the names that they get."""
 
 
 @dataclass(frozen=True)
@@ -48,13 +50,15 @@ class Application:
     Attributes:
         file: This file has asked for the node. Two applications may share a function that creates
             their nodes, so it is the outermost caller that is no web server or other library.
-        node_key: This tells the nodes of that file apart.
+        node_key: This tells the nodes of that file apart, even if others are added.
+        has_file: False for a notebook or `python -c`, which nothing tells from another one.
         is_top_level: Whether every process that imports the application has this node.
         creator: This file has called `Node`.
     """
 
     file: SourceFile
     node_key: str
+    has_file: bool
     is_top_level: bool
     creator: SourceFile
 
@@ -74,13 +78,21 @@ class Application:
                 break
             owner = caller
         node_key = f"{owner.f_code.co_qualname} {description}"
-        has_file = os.path.isabs(owner.f_globals.get("__file__") or "")
+        has_file = _has_file(owner)
         if has_file and _is_module(owner):
-            number = owner.f_globals.get(_COUNT_VARIABLE, -1) + 1
-            owner.f_globals[_COUNT_VARIABLE] = number
-            node_key = str(number)
-        is_top_level = has_file and (_is_module(creator) or _is_import(owner))
-        return cls(SourceFile.of(owner), node_key, is_top_level, SourceFile.of(creator))
+            variable = find_assigned_variable(owner)
+            counts = owner.f_globals.setdefault(_COUNT_VARIABLE, Counter())
+            counts[variable] += 1
+            node_key = f"{variable} {counts[variable]}"
+        is_top_level = _is_module(creator) or _is_import(owner)
+        return cls(SourceFile.of(owner), node_key, has_file, is_top_level, SourceFile.of(creator))
+
+
+def _has_file(frame: FrameType) -> bool:
+    if getattr(sys, "frozen", False):
+        return True
+    is_typed_in = frame.f_code.co_filename.startswith("<")  # a prompt may have Python's `__file__`
+    return os.path.isabs(frame.f_globals.get("__file__") or "") and not is_typed_in
 
 
 def _is_of_constructor(frame: FrameType, node: object) -> bool:
@@ -106,4 +118,4 @@ def _is_same_program(frame: FrameType, caller: FrameType) -> bool:
     directories = Path(caller.f_globals.get("__file__") or "").parts
     is_installed = not {"site-packages", "dist-packages"}.isdisjoint(directories)
     is_library = is_installed or package == "rafthttp" or package in sys.stdlib_module_names
-    return bool(directories) and not is_library
+    return not is_library if directories else package in MAIN_NAMES

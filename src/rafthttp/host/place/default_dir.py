@@ -1,14 +1,16 @@
 """Where a node that runs alone keeps its data, if the user has named no directory.
 
-The directory is named after the real path of the application's file. Each start notes it under all
-names of that file, so that the next release behind a link finds it.
+The directory is named after the file that creates the node, and the one that asks for it. Each
+start notes its directory, default or named, under all names of both. So the next release behind a
+link finds it, and a start that would leave it behind is refused.
 """
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import os
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar, Final
@@ -22,8 +24,17 @@ from rafthttp.member.settings import NodeSettings, refuse_unread_env_file
 from rafthttp.raft.errors import ConfigError
 from rafthttp.system import HAS_MEMBER_PROCESS
 
-_DIGEST_LENGTH: Final = 12
+_DIGEST_LENGTH: Final = 8
 _REMEDY: Final = f"Set RAFTHTTP_DATA_DIR or pass data_dir=. Or {STATE_REMEDY}"
+_ENV_FILE_CURE: Final = (
+    "call load_dotenv() in the module of the node. Without `rafthttp member`, uvicorn's --env-file"
+    " .env works too"
+)
+_NAMED: Final = "named"
+_DEFAULT: Final = "default"
+
+_applications: Final[set[Application]] = set()
+"""The owners of all nodes that this process has created."""
 
 
 class DefaultDir:
@@ -46,6 +57,8 @@ class DefaultDir:
         self.is_served = False
         self._has_own_stores = has_own_stores
         self._has_test_client = False
+        if application is not None:
+            _applications.add(application)
 
     @property
     def is_in_test(self) -> bool:
@@ -77,22 +90,16 @@ class DefaultDir:
 
         Raises:
             ConfigError: its members are only in `.env`; or it needs the default directory, and that
-                cannot be written, or there are two.
+                cannot be written, or its data may be elsewhere.
         """
         settings = arguments.with_environment(loads_tls=False)
         if self.application is None or self.is_in_test or settings.members:
             return
         if arguments.members is None:
-            refuse_unread_env_file(Path(), self.application.file.real.parent)
+            refuse_unread_env_file(_ENV_FILE_CURE, self.application.file.real.parent)
         if settings.named_dir or self._get_owner() is None or has_test_runner():
             return
-        first, *others = _list_directories(self.application)
-        if others:
-            raise ConfigError(
-                f"{self.application.file.real} has run under several names, and has data in both"
-                f" {first} and {others[0]}. Set RAFTHTTP_DATA_DIR or data_dir= to the one that you"
-                " mean, or move the other one away"
-            )
+        _refuse_other_data(self.application)
 
     def list_used(self) -> list[Path]:
         """Return the default directories that have data of this node."""
@@ -101,27 +108,71 @@ class DefaultDir:
                 return list(filter(has_data, _list_directories(application)))
         return []
 
-    def remember(self, directory: Path) -> None:
-        """Note the directory under each name of the application's file."""
-        if self.application is not None and HAS_MEMBER_PROCESS:
-            for name in self.application.file.names:
-                write_note(directory, _make_path(self.application, name))
+    def remember(self, settings: NodeSettings) -> None:
+        """Note the directory of a member that has started."""
+        application = self._get_owner()
+        if application is None or settings.data_dir is None or not HAS_MEMBER_PROCESS:
+            return
+        kind = _DEFAULT if settings.has_default_dir else _NAMED
+        with suppress(ConfigError):  # without a home, no node gets a default directory
+            for key in (*_list_keys(application), *_list_stems(application)):
+                write_note(settings.data_dir.resolve(), key, kind)
 
     def _get_owner(self) -> Application | None:
         """Return the application, unless its node gets no default directory."""
         application = self.application
-        if application is None or self._has_own_stores or self.is_in_test:
+        if not (application and application.has_file) or self._has_own_stores or self.is_in_test:
             return None
         return application if application.is_top_level or self.is_served else None
 
 
+def _refuse_other_data(application: Application) -> None:
+    """Raise `ConfigError` if the node's data may be elsewhere than in its default directory."""
+    file = application.file.real
+    own, *others = _list_directories(application)
+    for named in filter(has_data, _read_notes(_list_keys(application), _NAMED)):
+        if named != own.resolve():
+            raise ConfigError(
+                f"the node of {file} last ran from {named}, but now has no data directory. To go on"
+                " with those data, set RAFTHTTP_DATA_DIR to that directory, and the other variables"
+                f" of that run. For a separate state, set it to another one, such as {own}"
+            )
+    if others:
+        raise ConfigError(
+            f"{file} has run under several names, and has data in both {own} and {others[0]}. Set"
+            " RAFTHTTP_DATA_DIR or data_dir= to the one that you mean, or move the other one away"
+        )
+    if not has_data(own) and (left := _find_left_directory(application)):
+        raise ConfigError(
+            f"this node would begin empty, but {left} has data of a node that was created in"
+            f" {application.creator.real}, too. If it is this node, under another name or served in"
+            " another way, set RAFTHTTP_DATA_DIR or data_dir= to that directory. If not, set it to"
+            f" {own}"
+        )
+
+
+def _find_left_directory(application: Application) -> Path | None:
+    """Return data that stem from the file that creates the node, and belong to no known node."""
+    stems = _list_stems(application)
+    stems += [path.with_suffix("") for path in _read_notes(stems, _DEFAULT)]
+    found = _read_notes(stems, _NAMED)
+    for stem in stems:
+        found += sorted(stem.parent.glob(f"{glob.escape(stem.name)}.{'[0-9a-f]' * _DIGEST_LENGTH}"))
+    taken = set()
+    for other in _applications.copy():
+        if other.creator == application.creator:
+            keys = _list_keys(other)
+            taken |= {_make_path(other).resolve(), *_read_notes(keys, _DEFAULT)}
+            taken.update(_read_notes(keys, _NAMED))
+    return next((path for path in found if has_data(path) and path.resolve() not in taken), None)
+
+
 def _list_directories(application: Application) -> list[Path]:
     """Return the directories with data of this node, or else a new one, or raise `ConfigError`."""
-    paths = [_make_path(application, name) for name in application.file.names]
-    noted = [read_note(path) for path in paths] if HAS_MEMBER_PROCESS else []
-    new = paths[-1]
-    with_data = [path for path in dict.fromkeys((*noted, new)) if path and has_data(path)]
-    if with_data:
+    new = _make_path(application)
+    noted = _read_notes(_list_keys(application), _DEFAULT)
+    candidates = {path.resolve(): path for path in (*noted, new)}
+    if with_data := list(filter(has_data, candidates.values())):
         return with_data
     existing = next(path for path in (new, *new.parents) if os.path.exists(path))
     if not (existing.is_dir() and is_writable(existing)):
@@ -132,7 +183,30 @@ def _list_directories(application: Application) -> list[Path]:
     return [new]
 
 
-def _make_path(application: Application, name: Path) -> Path:
+def _read_notes(keys: Iterable[object], kind: str) -> list[Path]:
+    return [path for key in keys if HAS_MEMBER_PROCESS and (path := read_note(key, kind))]
+
+
+def _make_path(application: Application) -> Path:
+    key = f"{application.file.real} {application.node_key}"
+    return Path(f"{_list_stems(application)[-1]}.{_digest(key)}")
+
+
+def _list_keys(application: Application) -> list[object]:
+    """Return the keys of a node's notes. These stay if another file comes to create the node."""
+    return [(_find_parent(), name, application.node_key) for name in application.file.names]
+
+
+def _list_stems(application: Application) -> list[Path]:
+    """Return how the directories of one file's nodes begin, for each name of that file."""
+    return [
+        _find_parent()
+        / f"{name.parent.name if name.stem.startswith('__') else name.stem}-{_digest(name)}"
+        for name in application.creator.names
+    ]
+
+
+def _find_parent() -> Path:
     try:
         parent = state_directory()
     except ConfigError:
@@ -142,6 +216,8 @@ def _make_path(application: Application, name: Path) -> Path:
             "this node has no place for its data: this user has no home directory, or"
             f" XDG_STATE_HOME is relative. {_REMEDY}"
         )
-    digest = hashlib.sha256(os.fsencode(f"{name}\0{application.node_key}")).hexdigest()
-    title = name.parent.name if name.stem.startswith("__") else name.stem
-    return parent / f"{title}-{digest[:_DIGEST_LENGTH]}"
+    return parent
+
+
+def _digest(key: str | Path) -> str:
+    return hashlib.sha256(os.fsencode(key)).hexdigest()[:_DIGEST_LENGTH]

@@ -9,7 +9,7 @@ import pytest
 
 from harness.servers.streaming_clients import Tally
 from rafthttp import FSM, Config, ConfigError, Node
-from rafthttp.member import assembly
+from rafthttp.member import member_setup
 from rafthttp.member.releases.hold_file import store_hold
 from rafthttp.member.stores import open_stores
 from rafthttp.raft import FileSnapshotStore, SqliteStore
@@ -163,7 +163,7 @@ async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, curr
         deploy(current)
         return opened
 
-    monkeypatch.setattr(assembly, "open_stores", open_and_deploy)
+    monkeypatch.setattr(member_setup, "open_stores", open_and_deploy)
     async with make_node(with_data_dir(current / "data")) as node:
         assert node.process.running.agreement.hold.is_held
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.membership import ChangeKind
-from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.messages import CLUSTER_ID_HEADER, ForwardResponse
 from rafthttp.http.outgoing.changes import Changed, request_change
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
@@ -337,16 +337,26 @@ class Layer:
         return ForwardResponse(response.status, response.body, tuple(response.headers))
 
     @hides_variables
-    async def _ask_any(self, address: ServerAddress, op: str, body: bytes, timeout: float) -> bytes:
+    async def _ask_any(
+        self, address: ServerAddress, op: str, body: bytes, timeout: float, *, but: str | None
+    ) -> bytes:
         """Have a server execute `op`, whichever cluster it belongs to, if it has the secret.
 
+        It returns nothing, and sends no `op`, if the server has no cluster id, or that in `but`.
+
         Raises:
-            PeerUnreachableError: There is no response, a refusal, or only a trusted host.
+            HandshakeError: The server has the secret, but refuses every request.
+            PeerUnreachableError: There is no answer, or only a trusted host.
         """
         client = self._client_of_no_cluster
         deadline = time.monotonic() + timeout
-        if not await client.introduce(address, timeout):
+        run_id, response = await client.identify(address, timeout)
+        if not run_id:
             raise PeerUnreachableError(f"{address} has not proved that it has the secret")
+        if response.status != 200:
+            raise HandshakeError(f"{address} does not serve", status=response.status)
+        if response.headers.get(CLUSTER_ID_HEADER) in (None, but):
+            return b""
         response = await client.call(
             address,
             "PUT",

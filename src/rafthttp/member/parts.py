@@ -13,8 +13,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Protocol
 
-import msgspec
-
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
@@ -33,7 +31,7 @@ from rafthttp.member.membership.meetings import Meetings
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.certificate_ends import warn_of_ends
 from rafthttp.member.monitoring.lag_watch import watch_lag
-from rafthttp.member.monitoring.overview import Overview
+from rafthttp.member.monitoring.overview import Overview, with_outsiders
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_failed, why_not_healthy, why_not_ready
 from rafthttp.member.monitoring.status_page import status_page
@@ -195,10 +193,7 @@ class NodeParts:
         obstacle = self.meetings.obstacle or (None if has_joined else self.membership.obstacle)
         text = None if obstacle is None else obstacle.text
         overview = await self.monitor.overview(text, self.membership.recovery_advice)
-        if (warning := self.membership.lone_warning) is None:
-            return overview
-        others = [] if overview.warnings is msgspec.UNSET else overview.warnings
-        return msgspec.structs.replace(overview, warnings=[warning, *others])
+        return with_outsiders(overview, self.meetings.stopped_rivals, self.membership.lone_warning)
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""

@@ -16,7 +16,7 @@ from rafthttp.features.locks.state import Locks
 from rafthttp.features.queues import operations
 from rafthttp.features.queues.records import Consumer
 from rafthttp.features.queues.state import QueueState
-from rafthttp.member.assembly import InMemory, MemberSetup
+from rafthttp.member.member_setup import InMemory, MemberSetup
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, persist

@@ -1,6 +1,7 @@
 """Members of two clusters meet, on real sockets: one cluster serves on, and no write is lost."""
 
 import asyncio
+import shutil
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 
@@ -204,7 +205,10 @@ async def test_a_founder_without_data_keeps_its_cluster_beside_new_members(tmp_p
         await hosts.are_one_cluster(0)
         cluster_id = founder.cluster_id
         await hosts.stop(0)
-        for host in ALL:
+        founder = await hosts.start(0)
+        warning = f"None of the listed members has joined {founder.id}"
+        assert (await founder.overview()).warnings == [warning]
+        for host in (1, 2):
             await hosts.start(host)
         await hosts.are_one_cluster(*ALL)
         assert hosts.nodes[2].cluster_id == cluster_id
@@ -221,10 +225,12 @@ async def test_of_two_members_with_data_one_stops_and_the_operator_can_choose_it
         assert "has data, too" in await hosts.refusal(loser)
         assert await hosts.orders(winner) == [f"order of {winner}"]
 
+        await until(lambda: hosts.nodes[winner].process.running.meetings.stopped_rivals)
         stopped, serving = [await hosts.nodes[host].overview() for host in (loser, winner)]
         assert "To keep these data instead" in stopped.detail
         assert "rafthttp recover" not in stopped.detail
-        assert serving.warnings == [f"None of the listed members has joined {serving.asked}"]
+        assert not serving.healthy
+        assert serving.headline == f"Another cluster's data are on {hosts.addresses[loser]}"
 
         await hosts.stop(0, 1)
         waiting = await hosts.start(loser, [0, 1])  # as after a power cut, before the other
@@ -348,19 +354,44 @@ async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(t
         assert not hosts.has_stopped(1)
 
 
-async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path):
+@pytest.mark.parametrize("listed", [[0], ALL], ids=["alone", "waits for them"])
+async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path, listed):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
         backup = await hosts.back_up(0)
         await hosts.stop(*ALL)
         hosts.move_aside(0)
         hosts.restore(0, backup)
-        await hosts.start(0, [0])
+        await hosts.start(0, listed)
         for host in (1, 2):
             await hosts.start(host)
         for host in (1, 2):
             assert "has replaced this one" in await hosts.refusal(host)
+        if listed == ALL:
+            for host in (1, 2):
+                await hosts.stop(host)
+                hosts.move_aside(host)
+                await hosts.start(host)
+            await hosts.are_one_cluster(*ALL)
         assert await hosts.orders(0) == ["tea"]
+
+
+@pytest.mark.parametrize("copy", ["restored", "recovered"])
+async def test_a_copy_that_runs_with_the_variables_of_a_live_member_stops_none(tmp_path, copy):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        if copy == "recovered":
+            await hosts.stop(0)
+            shutil.copytree(hosts.directories[0], hosts.directories[3])
+            await hosts.start(0)
+            await hosts.recover(3)
+        else:
+            hosts.restore(3, await hosts.back_up(0))
+        hosts.addresses[3] = hosts.addresses[0]
+        async with hosts.node(3, ALL) as trial:  # a recovered one has asked all when it starts
+            await until(lambda: copy == "recovered" or trial.join_error, "it has asked them")
+            await hosts.nodes[1].call(Shop.place, "cups")
+            assert not any(map(hosts.has_stopped, ALL))
 
 
 @pytest.mark.parametrize("copy", ["restored", "restored, with the list", "recovered"])

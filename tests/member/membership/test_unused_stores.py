@@ -8,6 +8,7 @@ import pytest
 
 from harness.raft.memory_cluster import Recorder
 from rafthttp import Node, SessionFSM, StateMachine, command
+from rafthttp.contrib.celery import routes
 from rafthttp.member.membership.unused_stores import DataSearch, move_aside
 from rafthttp.raft import SqliteStore
 from rafthttp.raft.errors import DataDirectoryError
@@ -37,7 +38,7 @@ async def has_data(node, directory, use):
 
 
 @pytest.mark.slow
-async def test_reads_locks_jobs_and_idle_tasks_are_no_data(tmp_path):
+async def test_reads_locks_jobs_and_idle_workers_are_no_data(tmp_path):
     node = Node(Shop, data_dir=tmp_path)
     has_run = asyncio.Event()
 
@@ -52,6 +53,8 @@ async def test_reads_locks_jobs_and_idle_tasks_are_no_data(tmp_path):
     async def use(node):
         await node.read()
         await node.cache.get("key")
+        await node.publish("heartbeats", 1)  # an idle worker of Celery does these two
+        await node.cache.namespace(routes.NAMESPACE).set("celery/celery", "queues")
         async with node.lock("migrate"):
             await has_run.wait()
 

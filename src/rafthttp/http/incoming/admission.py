@@ -121,6 +121,10 @@ class Conflict:
         """What is wrong and what to do, or None if there is no conflict."""
         return self._text if time.monotonic() < self._ends_at else None
 
+    def end(self) -> None:
+        """Note that the other cluster has stopped."""
+        self._ends_at = 0.0
+
     def note(self, sender: str, theirs: str, ours: str) -> None:
         """Note a request from the cluster `theirs`; log the first one of a conflict."""
         text = (

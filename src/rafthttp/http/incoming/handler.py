@@ -439,7 +439,7 @@ class Handler:
         if theirs is not None and self._cluster_id is not None and theirs != self._cluster_id:
             theirs = printable(theirs, validation.CLUSTER_ID_LENGTH_MAX)
             signature = request.signature
-            if signature and signature.key.role is Role.MEMBER:
+            if signature and signature.key.role is Role.MEMBER and not self.closed:
                 self.conflict.note(printable(signature.server_id), theirs, self._cluster_id)
             raise RequestRefusedError(
                 409,

@@ -19,15 +19,16 @@ from rafthttp.http.incoming.admission import Conflict
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.forwarding.format import ForwardFormatError
-from rafthttp.member.membership.discovery import ANSWER_SECONDS, PAUSE_SECONDS
+from rafthttp.member.membership.discovery import ANSWER_SECONDS, PAUSE_SECONDS, ask
 from rafthttp.member.membership.find_members import ON_THE_MOVE
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.membership.ranking import ClusterSummary, why_outranked
+from rafthttp.member.membership.refusals import NoIntroduction, Refusal
 from rafthttp.member.membership.unused_stores import DataSearch
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.stores import Stores
-from rafthttp.raft.errors import PeerUnreachableError, ReplicaFailedError
+from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, ReplicaFailedError
 from rafthttp.raft.raft import Raft, is_only_voter, stop_with
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -56,6 +57,7 @@ class Meetings:
 
     Attributes:
         obstacle: Why this member has stopped for another cluster, and what to do; or None.
+        stopped_rivals: The last round has found stopped members of another cluster there.
         joins_others: Whether it has stopped only to move its unused stores aside at its next start.
         on_joining: Called when `joins_others` becomes true.
     """
@@ -78,9 +80,10 @@ class Meetings:
         self._search = search
         self._conflict = conflict
         self._log_limit = LogLimit(REMINDER_SECONDS)
-        self._is_new = not membership.has_state
-        """Whether it began empty, and has yet to ask its cluster for the `Replacement`."""
+        self._has_had_round = False
         self.obstacle: Obstacle | None = None
+        self.stopped_rivals: list[ServerAddress] = []
+        self._stopped_in_round: set[ServerAddress] = set()
         self.joins_others = False
         self.on_joining: Callable[[], None] = lambda: None
 
@@ -101,15 +104,16 @@ class Meetings:
 
     async def run(self) -> None:
         """Ask until the task is cancelled."""
-        has_asked_all = False  # a member that has joined learns the `Replacement` in this round
         while True:
+            must_learn = self._must_learn
             if self._has_cluster():
-                is_wanted = self._is_silent if has_asked_all else lambda _: True
+                is_wanted = (lambda _: True) if must_learn else self._is_silent
                 await self._ask(self._list_addresses(is_wanted))
-                has_asked_all = True
-                self._is_new = False
+                self.stopped_rivals = sorted(self._stopped_in_round)
+                self._stopped_in_round.clear()
+                self._has_had_round = True
             is_urgent = is_only_voter(self._raft) and self._list_addresses(self._is_silent)
-            await asyncio.sleep(PAUSE_SECONDS if is_urgent or self._is_new else ROUND_SECONDS)
+            await asyncio.sleep(PAUSE_SECONDS if is_urgent or must_learn else ROUND_SECONDS)
 
     async def answer(self, body: bytes) -> ForwardResponse:
         """Answer a member that has sent its summary."""
@@ -120,20 +124,30 @@ class Meetings:
         own = await self._summarize()
         if own is None:
             return ForwardResponse(200)
-        await self._compare(own, other)
+        if own.is_single or other.cluster_id == own.cluster_id or not why_outranked(own, other):
+            await self._compare(own, other)
+        elif own.expects(other):
+            # A trial copy may run with the variables of a live member, and claim its address.
+            await self._meet(other.address)
         is_undecided = not (self.obstacle or other.may_join_others or why_outranked(other, own))
         if is_undecided and other.cluster_id != own.cluster_id and len(other.servers) == 1:
             self._conflict.note(other.id, other.cluster_id, own.cluster_id)  # others dial, too
         return ForwardResponse(200, msgspec.json.encode(own))
 
+    @property
+    def _must_learn(self) -> bool:
+        """Whether this member has yet to ask its cluster for the `Replacement`. Founders know."""
+        notes = self._membership.notes
+        return not (self._has_had_round or notes.first or notes.replacement.time_ns)
+
     def _has_cluster(self) -> bool:
-        """Return whether this server speaks for a cluster. A restored one does once it leads."""
+        """Return whether this server speaks for a cluster."""
         raft = self._raft
         if self.obstacle is not None or raft.state is State.SHUTDOWN or not self._layer.cluster_id:
             return False
         membership = self._membership
         is_member = membership.has_place_in(raft.get_configuration())
-        return is_member or membership.is_held or raft.state is State.LEADER
+        return is_member or membership.is_held or membership.is_restoring
 
     def _is_silent(self, server: Server) -> bool:
         """Return whether this member should hear from a server, but does not."""
@@ -173,6 +187,8 @@ class Meetings:
         )
 
     async def _ask(self, addresses: set[ServerAddress]) -> None:
+        if self._membership.is_restoring and self._raft.state is not State.LEADER:
+            return  # it may be a rehearsal; the members that it replaces call its address
         async with asyncio.TaskGroup() as group:
             for address in sorted(addresses):
                 group.create_task(self._meet(address))
@@ -183,20 +199,31 @@ class Meetings:
             return
         try:
             body = msgspec.json.encode(sent)
-            answer = await self._layer._ask_any(address, MEET, body, ANSWER_SECONDS)
+            but = None if self._must_learn else sent.cluster_id
+            answer = await self._layer._ask_any(address, MEET, body, ANSWER_SECONDS, but=but)
             other = _decode_summary(answer) if answer else None
+        except HandshakeError:
+            await self._note_if_stopped_rival(address)
+            return
         except (PeerUnreachableError, msgspec.MsgspecError):
             return
-        if other is None:  # that server has no cluster
+        if other is None:  # that server has no other cluster
             self._membership.silent_rivals.discard(address)
         elif (own := await self._summarize()) is not None:  # it may have taken a write meanwhile
             await self._compare(own, other)
+
+    async def _note_if_stopped_rival(self, address: ServerAddress) -> None:
+        """Ask as a member. Even a server that has stopped refuses one of another cluster."""
+        answer = await ask(self._layer, address)
+        if isinstance(answer, NoIntroduction) and answer.refusal is Refusal.OTHER_CLUSTER:
+            self._stopped_in_round.add(address)
+            self._conflict.end()
 
     async def _compare(self, own: ClusterSummary, other: ClusterSummary) -> None:
         if other.cluster_id == own.cluster_id:
             if other.replacement > own.replacement:
                 await self._membership.notes.set_replacement(other.replacement)
-        elif self._is_new and len(own.servers) > 1:
+        elif self._must_learn and len(own.servers) > 1:
             return  # its cluster may have a higher rank than it knows
         elif own.may_join_others and self._stores.directory is not None:
             # It does so for a lower rank, too. If such members formed a cluster among themselves,
@@ -216,7 +243,10 @@ class Meetings:
 
     def _serve_on(self, own: ClusterSummary, other: ClusterSummary) -> None:
         self._membership.silent_rivals -= other.addresses
-        if other.has_data and why_outranked(other, own) and self._log_limit.allow(other.address):
+        if why_outranked(other, own) is None:
+            return
+        self._conflict.end()
+        if other.has_data and self._log_limit.allow(other.address):
             _log.warning(
                 "%s: %s at %s has the data of another cluster, %s, and stops. This cluster lacks"
                 " those data. The log of that member says how to choose",
@@ -230,12 +260,12 @@ class Meetings:
         directory = self._stores.directory
         location = self._stores.location if directory is None else str(directory.path)
         return (
-            f"it belongs to cluster {own.cluster_id}, and has met {other.id} of cluster"
-            f" {other.cluster_id}, which {reason}. Only one may serve. This member's data are"
+            f"it belongs to cluster {own.cluster_id}, and has met cluster {other.cluster_id} at"
+            f" {other.address}, which {reason}. Only one may serve. This member's data are"
             f" unchanged in {location}. To keep the other cluster, stop this member, move those"
             " data aside, and start it with the list of all members (RAFTHTTP_MEMBERS). To keep"
-            f" these data instead, stop the other cluster at {other.address} and wherever else it"
-            " runs, move its data directories aside, and start all members again with that list"
+            " these data instead, stop all members of the other cluster, move their data"
+            " directories aside, and start all members again with that list"
         )
 
     async def _stop(

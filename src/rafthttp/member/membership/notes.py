@@ -16,7 +16,7 @@ import msgpack
 
 from rafthttp.member.membership.formation import FirstConfiguration
 from rafthttp.raft.errors import ShutdownError, StorageError
-from rafthttp.raft.offline.cluster_id import CLUSTER_ID, LEFT, REPLACEMENT, Replacement
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, LEFT, REPLACEMENT, RIVALS, Replacement
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore
@@ -32,9 +32,6 @@ FIRST_CONFIGURATION: Final = b"FirstConfiguration"
 
 DIRECTORY_ID: Final = b"DirectoryID"
 """If the random text under this key changes, other members know that this server lost its disk."""
-
-RIVALS: Final = b"Rivals"
-"""This key has the addresses of the cluster for which this node has stopped (`meetings.py`)."""
 
 
 class Notes:

@@ -12,11 +12,15 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from rafthttp.member.membership.notes import DIRECTORY_ID, FIRST_CONFIGURATION, RIVALS
+import msgspec
+
+from rafthttp.features.cache import operations as cache
+from rafthttp.features.queues import operations as queues
+from rafthttp.member.membership.notes import DIRECTORY_ID, FIRST_CONFIGURATION
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import DataDirectoryError, StorageError
-from rafthttp.raft.offline.cluster_id import Replacement
+from rafthttp.raft.offline.cluster_id import RIVALS, Replacement
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.storage.lock import LOCK_FILE, DirectoryLock
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
@@ -25,6 +29,7 @@ from rafthttp.raft.storage.sqlite import STORE_FILES
 from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.builtin.versions import PREFIX
+from rafthttp.state.encoding.methods import MAGIC, decode_call, head_of
 from rafthttp.state.replica.active_rules import find_called
 from rafthttp.state.sessions import envelope
 
@@ -40,6 +45,17 @@ _HOUSEKEEPING: Final = tuple(
     )
 )
 """A member writes these commands by itself, for locks, or for jobs and for workers that wait."""
+
+_CHANGE_CACHE: Final = PREFIX + "change_cache"
+_CHANGE_QUEUES: Final = PREFIX + "change_queues"
+_CELERY_BINDINGS: Final = "celery-bindings"
+
+
+class _Change(msgspec.Struct):
+    operation: bytes
+
+
+_decode_arguments: Final = msgspec.msgpack.Decoder(tuple[bool, _Change]).decode
 
 
 class DataSearch:
@@ -126,8 +142,23 @@ def _is_of_user(record: bytes) -> bool:
     entry = decode_log(record)
     if entry.type is not LogType.COMMAND:
         return False
+    if (name := find_called(entry.data, (_CHANGE_CACHE, _CHANGE_QUEUES))) is not None:
+        return not _is_of_idle_worker(name, entry.data)
     opens_session = entry.data.startswith(envelope.MAGIC) and (
         len(entry.data) == envelope.ENVELOPE_SIZE_BYTES
         and entry.data[len(envelope.MAGIC) + 1] == envelope.EnvelopeKind.OPEN
     )
     return not opens_session and find_called(entry.data, _HOUSEKEEPING) is None
+
+
+def _is_of_idle_worker(name: str, command: bytes) -> bool:
+    """Return whether a change only broadcasts, or declares what a worker declares again."""
+    try:
+        _, arguments = decode_call(command[command.index(head_of(name)) + len(MAGIC) :])
+        _, change = _decode_arguments(arguments)
+        if name == _CHANGE_CACHE:
+            return cache.decode_change(change.operation).namespace == _CELERY_BINDINGS
+        declarations = (queues.DeclareReplies, queues.DeclareSchedule)
+        return isinstance(queues.decode_change(change.operation), (queues.Publish, *declarations))
+    except msgspec.MsgspecError:
+        return False

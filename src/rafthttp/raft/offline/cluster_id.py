@@ -45,6 +45,9 @@ RESTORE_WRITTEN: Final = b"written"
 REPLACEMENT: Final = b"Replacement"
 """Stable key of the `Replacement`, if the cluster began with one: msgpack [time, ids]."""
 
+RIVALS: Final = b"Rivals"
+"""Stable key of the addresses of the cluster for which a node has stopped, until a recovery."""
+
 _DIGITS: Final = 32
 _REPLACED_IDS_MAX: Final = 16
 
@@ -139,7 +142,12 @@ def finish_recovery(log_store: LogStore, snapshot_store: SnapshotStore | None) -
 def recovered_values(log_store: LogStore, cluster_id: str) -> dict[bytes, bytes | None]:
     """Return the values with which a recovered server takes over its new id."""
     replacement = Replacement.read(log_store).followed_by_one_of(_stored_id(log_store))
-    return {CLUSTER_ID: cluster_id.encode(), REPLACEMENT: replacement.pack(), LEFT: None}
+    return {
+        CLUSTER_ID: cluster_id.encode(),
+        REPLACEMENT: replacement.pack(),
+        LEFT: None,
+        RIVALS: None,
+    }
 
 
 def _stored_id(log_store: LogStore) -> str:

@@ -10,7 +10,8 @@ import pytest
 from harness.raft.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
 from rafthttp.client.settings import ClientSettings
-from rafthttp.member.settings import NodeSettings, refuse_unread_env_file
+from rafthttp.member.settings import NodeSettings
+from rafthttp.support.variables import refuse_unread_env_file
 
 
 class NoState(StateMachine):

@@ -14,6 +14,7 @@ from rafthttp.cli.options import (
 )
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.parser import Parser
+from rafthttp.support.variables import refuse_unread_env_file
 
 
 def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
@@ -35,8 +36,6 @@ def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
 
 def check_env_file(members: str | None) -> None:
     """Raise `ConfigError` if a command without an application has its members only in `.env`."""
-    from rafthttp.member.settings import refuse_unread_env_file  # the help needs no member
-
     if members is None:
         refuse_unread_env_file("export its variables first, as with `set -a; . ./.env; set +a`")
 

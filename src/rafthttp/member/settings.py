@@ -10,9 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import re
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
@@ -36,11 +34,6 @@ _log: Final = logging.getLogger("rafthttp.node")
 
 NO_ADDRESS: Final = ServerAddress("localhost:1")
 """The configuration has this placeholder for a node that runs alone without an address."""
-
-_MEMBERS_IN_ENV_FILE: Final = re.compile(
-    r"""(?im)^[ \t]*(export[ \t]+)?['"]?RAFTHTTP_MEMBERS['"]?[ \t]*=[ \t]*"""
-    r"""(['"]\s*)?(\[[\[\s'"]*)?[\w$:]"""
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,25 +227,6 @@ async def open_identity(
 
     tasks.keep("follows the secret file", lambda: follow(path, lines, replace_secrets))
     return identity
-
-
-def refuse_unread_env_file(cure: str, *directories: Path) -> None:
-    """Raise `ConfigError` if the members are only in `.env`, as pydantic-settings leaves them.
-
-    The file may be in the working directory, or in one of `directories`.
-    """
-    if "RAFTHTTP_MEMBERS" in os.environ:
-        return
-    for path in (directory / ".env" for directory in (Path(), *directories)):
-        with suppress(OSError):
-            if path.is_file() and _MEMBERS_IN_ENV_FILE.search(
-                path.read_text("utf-8-sig", "replace")
-            ):
-                raise ConfigError(
-                    f"{path.absolute()} has RAFTHTTP_MEMBERS, but the environment has not, so this"
-                    f" node would run alone. To use the file, {cure}. To run alone, export an empty"
-                    " RAFTHTTP_MEMBERS"
-                )
 
 
 def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:

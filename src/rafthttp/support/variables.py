@@ -1,5 +1,6 @@
-"""The list of our environment variables, and the refusal of a name that nearly is one of them.
+"""The list of our environment variables, and the refusal of those that would be ignored.
 
+That is a name that nearly is one of ours, or a list of members in a `.env` that nobody has read.
 Other names with our prefix pass, because Kubernetes and Docker derive some from a service's name.
 """
 
@@ -7,7 +8,9 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.errors import ConfigError
@@ -56,6 +59,11 @@ _OF_A_SERVICE: Final = re.compile(rf"{_PREFIX}(_\w+)?_(PORT|SERVICE_HOST|NAME|EN
 _LETTERS_FOR_TYPOS: Final = (3, 7)
 """From so many letters behind the prefix on, a name may have one typo, or two."""
 
+_MEMBERS_IN_ENV_FILE: Final = re.compile(
+    r"""(?im)^[ \t]*(export[ \t]+)?['"]?RAFTHTTP_MEMBERS['"]?[ \t]*=[ \t]*"""
+    r"""(['"]\s*)?(\[[\[\s'"]*)?[\w$:]"""
+)
+
 
 def refuse_misspelt_variables() -> None:
     """Raise `ConfigError` if the environment has a variable that nearly is one of ours."""
@@ -66,6 +74,25 @@ def refuse_misspelt_variables() -> None:
                 f"the environment has the variable {given!a}, which raft-http would ignore. Rename"
                 f" it to {meant}, or unset it{hint}"
             )
+
+
+def refuse_unread_env_file(cure: str, *directories: Path) -> None:
+    """Raise `ConfigError` if the members are only in `.env`, as pydantic-settings leaves them.
+
+    The file may be in the working directory, or in one of `directories`.
+    """
+    if "RAFTHTTP_MEMBERS" in os.environ:
+        return
+    for path in (directory / ".env" for directory in (Path(), *directories)):
+        with suppress(OSError):
+            if path.is_file() and _MEMBERS_IN_ENV_FILE.search(
+                path.read_text("utf-8-sig", "replace")
+            ):
+                raise ConfigError(
+                    f"{path.absolute()} has RAFTHTTP_MEMBERS, but the environment has not, so this"
+                    f" node would run alone. To use the file, {cure}. To run alone, export an empty"
+                    " RAFTHTTP_MEMBERS"
+                )
 
 
 @cache

@@ -218,10 +218,18 @@ def test_a_release_behind_a_moved_link_finds_the_same_data(terminal, tmp_path, l
     assert first_line(terminal, command.format(tmp_path / "releases/2")) == "4"
 
 
+@pytest.mark.parametrize("release", ["2", "20261224030001", "v1.2.0", "3f9c2ab"])
+def test_a_release_whose_link_is_out_of_sight_is_refused(terminal, tmp_path, release):
+    old = NAMED.search(run(terminal, CRON))[1]
+    terminal.directory = shutil.copytree(terminal.directory, tmp_path / "releases" / release)
+    assert f"{old} has data" in run(terminal, CRON, 1)
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={old} {CRON}") == "2"
+
+
 def test_a_release_that_has_got_data_of_its_own_before_the_link_is_refused(terminal, tmp_path):
     deploy(tmp_path / "current", tmp_path / "releases/1")
     old = NAMED.search(run(terminal, CRON))[1]
-    terminal.directory = shutil.copytree(terminal.directory, tmp_path / "releases/2")
+    terminal.directory = shutil.copytree(terminal.directory, tmp_path / "releases/next")
     new = NAMED.search(run(terminal, CRON))[1]
     deploy(tmp_path / "current", terminal.directory)
     assert f"both {old} and {new}" in run(terminal, CRON, 1)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import glob
 import hashlib
 import os
+import re
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -20,8 +21,9 @@ from rafthttp.host.place.application import Application
 from rafthttp.host.role import ProcessRole, given_role
 from rafthttp.http.security.secret_files import STATE_REMEDY, state_directory
 from rafthttp.member.data_dirs import has_data, is_writable, read_note, write_note
-from rafthttp.member.settings import NodeSettings, refuse_unread_env_file
+from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError
+from rafthttp.support.variables import refuse_unread_env_file
 from rafthttp.system import HAS_MEMBER_PROCESS
 
 _DIGEST_LENGTH: Final = 8
@@ -30,6 +32,8 @@ _ENV_FILE_CURE: Final = (
     "call load_dotenv() in the module of the node. Without `rafthttp member`, uvicorn's --env-file"
     " .env works too"
 )
+_RELEASE: Final = re.compile(r"^(v?[0-9][0-9._TZ-]*|[0-9a-f]{7,40})$")
+"""The directory of a release is usually named after its number, its time or its commit."""
 _NAMED: Final = "named"
 _DEFAULT: Final = "default"
 
@@ -145,8 +149,8 @@ def _refuse_other_data(application: Application) -> None:
     if not has_data(own) and (left := _find_left_directory(application)):
         raise ConfigError(
             f"this node would begin empty, but {left} has data of a node that was created in"
-            f" {application.creator.real}, too. If it is this node, under another name or served in"
-            " another way, set RAFTHTTP_DATA_DIR or data_dir= to that directory. If not, set it to"
+            f" {application.creator.real}, too, or in another release of that file. If it is this"
+            " node, set RAFTHTTP_DATA_DIR or data_dir= to that directory. If not, set it to"
             f" {own}"
         )
 
@@ -199,10 +203,13 @@ def _list_keys(application: Application) -> list[object]:
 
 def _list_stems(application: Application) -> list[Path]:
     """Return how the directories of one file's nodes begin, for each name of that file."""
+    creator = application.creator
+    # The link to a release may be out of sight, or each deployment may have a path of its own.
+    in_any_release = Path(*(_RELEASE.sub("*", part) for part in creator.real.parts))
     return [
         _find_parent()
         / f"{name.parent.name if name.stem.startswith('__') else name.stem}-{_digest(name)}"
-        for name in application.creator.names
+        for name in (in_any_release, *creator.names)
     ]
 
 

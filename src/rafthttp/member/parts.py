@@ -213,6 +213,7 @@ class NodeParts:
             return self._why_not_alive()
         return (
             self.own_obstacle()
+            or self.meetings.why_not_ready
             or self.membership.why_alone
             or await why_not_ready(self.raft, self.membership, self.requests, self.monitor)
         )

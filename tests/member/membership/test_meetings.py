@@ -277,13 +277,16 @@ def answer_only_callers_of(nodes):
     return answer_if_running
 
 
-async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tmp_path):
+async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tmp_path, caplog):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
         await hosts.stop(2)
         hosts.move_aside(2)
         await hosts.start(2, ())
         assert "RAFTHTTP_MEMBERS" in await hosts.refusal(2)
+        (line,) = (one for one in caplog.records if getattr(one, "event", "") == "second_cluster")
+        assert line.levelname == "ERROR"
+        assert line.message.startswith("n1 has stopped: it belongs to cluster ")
         await hosts.stop(2)
         await hosts.start(2)
         await hosts.are_one_cluster(*ALL)
@@ -335,6 +338,20 @@ async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writ
             await hosts.start(host)
         await hosts.are_one_cluster(*ALL)
         assert await hosts.orders(0) == ["tea", "cups"]
+
+
+async def test_two_recovered_members_both_go_on_but_only_the_later_one_is_ready(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(0, 1, order="tea")
+        await hosts.stop(0, 1)
+        for host in (0, 1):
+            await hosts.recover(host)
+            await hosts.start(host, [0, 1])
+        earlier, later = (hosts.nodes[host].process.running for host in (0, 1))
+        await until(lambda: earlier.handler.conflict.text and later.handler.conflict.text)
+        assert await hosts.orders(0) == await hosts.orders(1) == ["tea"]
+        assert "two clusters" in (await earlier.obstacle(must_be_ready=True)).text
+        assert await later.obstacle(must_be_ready=True) is None
 
 
 async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(tmp_path):

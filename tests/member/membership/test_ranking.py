@@ -5,7 +5,7 @@ import itertools
 import msgspec
 import pytest
 
-from rafthttp.member.membership.ranking import ClusterSummary, why_outranked
+from rafthttp.member.membership.ranking import ClusterSummary, is_earlier_choice, why_outranked
 from rafthttp.raft.offline.cluster_id import Replacement
 
 
@@ -30,7 +30,6 @@ def summary(cluster_id, servers, members="", *, has_data=True, replaces=None, at
         (summary("z", "bca", "abc"), summary("x", "a", replaces="y z")),
         (summary("z", "bca", replaces="w"), summary("x", "a", replaces="w", at=2)),
         (summary("z", "bc", "abc"), summary("x", "a", "abc", replaces="w")),
-        (summary("z", "b", "abc", replaces="w"), summary("x", "a", "abc", replaces="w", at=2)),
     ],
     ids=[
         "alone beside several",
@@ -42,7 +41,6 @@ def summary(cluster_id, servers, members="", *, has_data=True, replaces=None, at
         "recovered twice since",
         "the same backup was restored again",
         "lists a restored member that lists it",
-        "two recoveries of one cluster",
     ],
 )
 def test_one_cluster_stops_for_the_other(stops, serves):
@@ -70,7 +68,18 @@ def test_unrelated_clusters_both_serve_on(one, other):
     assert why_outranked(other, one) is None
 
 
-def test_two_clusters_that_list_each_other_neither_both_stop_nor_both_serve():
+def test_of_two_recoveries_neither_stops_and_only_the_later_one_is_ready():
+    first = summary("z", "b", "abc", replaces="w")
+    second = summary("x", "a", "abc", replaces="w", at=2)
+    assert why_outranked(first, second) is why_outranked(second, first) is None
+    assert (is_earlier_choice(first, second), is_earlier_choice(second, first)) == (True, False)
+
+
+def gives_way(own, other):
+    return why_outranked(own, other) is not None or is_earlier_choice(own, other)
+
+
+def test_of_two_clusters_that_list_each_other_exactly_one_stays_ready():
     kinds = list(itertools.product((False, True), (False, True), (None, "w", "x", "z"), (1, 2)))
 
     def describe(cluster_id, hosts, has_several, has_data, replaces, at):
@@ -79,7 +88,7 @@ def test_two_clusters_that_list_each_other_neither_both_stop_nor_both_serve():
 
     for first, second in itertools.product(kinds, kinds):
         one, other = describe("x", "ab", *first), describe("z", "cd", *second)
-        assert (why_outranked(one, other) is None) != (why_outranked(other, one) is None)
+        assert gives_way(one, other) != gives_way(other, one)
 
 
 def test_a_summary_cannot_bring_a_line_into_the_log():

@@ -355,7 +355,8 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(jobs.first).to_contain_text(re.compile("fetch_rates.* in a row.*the bank does not"))
         expect(jobs.first.locator('[data-label="Last run"]')).to_contain_text(" ago")
         expect(page.locator("#jobs h2")).to_contain_text("3 declared, 1 failing")
-        expect(page).to_have_title("✗ Job fetch_rates is failing \N{EN DASH} raft-http")
+        troubles = "Job fetch_rates is failing. n1 runs alone, without a list of members"
+        expect(page).to_have_title(f"✗ {troubles} \N{EN DASH} raft-http")
         expect(page.locator("#locks")).to_be_hidden()
         expect(page.locator("#stale")).to_be_hidden()
 

@@ -32,6 +32,8 @@ REFERENCE = "docs/reference/metrics-and-logs.md"
 TOKEN = "a-token-for-prometheus"
 # No log is damaged in this night. test_unreadable.py and test_reachability.py check these rows.
 DAMAGE_EVENTS = ("log_unreadable", "peer_lost_entries")
+# It has only one cluster. test_meetings.py checks this row.
+SECOND_CLUSTER = "second_cluster"
 # This cluster has no TLS. test_tls_trials.py checks these metrics.
 TLS_METRICS = "raft_tls_"
 
@@ -287,7 +289,7 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         print(logs := servers.logs())
     lines: list[dict[str, Any]] = [json.loads(one) for one in re.findall(r"(?m)^\{.*\}$", logs)]
     documented = [row for row in rows(REFERENCE) if not row[0].startswith("raft_")]
-    documented = [row for row in documented if row[0] not in DAMAGE_EVENTS]
+    documented = [row for row in documented if row[0] not in (*DAMAGE_EVENTS, SECOND_CLUSTER)]
     named = {line["event"] for line in lines if not re.search(r"\.|^asyncio$", line["event"])}
     assert named == {row[0] for row in documented}
     for event, level, names, example in documented:

@@ -22,7 +22,7 @@ from rafthttp.member.forwarding.format import ForwardFormatError
 from rafthttp.member.membership.discovery import ANSWER_SECONDS, PAUSE_SECONDS, ask
 from rafthttp.member.membership.find_members import ON_THE_MOVE
 from rafthttp.member.membership.member import Membership
-from rafthttp.member.membership.ranking import ClusterSummary, why_outranked
+from rafthttp.member.membership.ranking import ClusterSummary, is_earlier_choice, why_outranked
 from rafthttp.member.membership.refusals import NoIntroduction, Refusal
 from rafthttp.member.membership.unused_stores import DataSearch
 from rafthttp.member.obstacles import Obstacle
@@ -81,11 +81,19 @@ class Meetings:
         self._conflict = conflict
         self._log_limit = LogLimit(REMINDER_SECONDS)
         self._has_had_round = False
+        self._is_earlier_choice = False
         self.obstacle: Obstacle | None = None
         self.stopped_rivals: list[ServerAddress] = []
         self._stopped_in_round: set[ServerAddress] = set()
         self.joins_others = False
         self.on_joining: Callable[[], None] = lambda: None
+
+    @property
+    def why_not_ready(self) -> Obstacle | None:
+        """Why this member must get no visitors, although it does not stop; or None."""
+        if not self._is_earlier_choice or (text := self._conflict.text) is None:
+            return None
+        return Obstacle(text, "belongs to one of two clusters")
 
     async def ask_at_start(self) -> None:
         """Ask before the member serves, if it would take writes at once or has stopped before."""
@@ -243,6 +251,9 @@ class Meetings:
 
     def _serve_on(self, own: ClusterSummary, other: ClusterSummary) -> None:
         self._membership.silent_rivals -= other.addresses
+        if is_earlier_choice(own, other):
+            self._is_earlier_choice = True
+            self._conflict.note(other.id, other.cluster_id, own.cluster_id)
         if why_outranked(other, own) is None:
             return
         self._conflict.end()

@@ -81,7 +81,7 @@ def why_outranked(own: ClusterSummary, other: ClusterSummary) -> str | None:
         return "has replaced this one by a recovery or a restore"
     # An outdated list may have an address that now belongs to an unrelated cluster. So one side's
     # settings stop only a single member, which may have started without any.
-    if not own.is_single and not (own.expects(other) and other.expects(own)):
+    if own.replacement.time_ns or not (own.is_single or _expect_each_other(own, other)):
         return None
     if other.replacement.time_ns:
         return "was recovered or restored"
@@ -90,6 +90,19 @@ def why_outranked(own: ClusterSummary, other: ClusterSummary) -> str | None:
     if not own.has_data:
         return "expects this member, which ran alone"
     return "has data, too"
+
+
+def is_earlier_choice(own: ClusterSummary, other: ClusterSummary) -> bool:
+    """Return whether the operator has recovered or restored this cluster, and later the other.
+
+    Only the operator can choose between these. Until then, the earlier one is not ready.
+    """
+    is_chosen = bool(own.replacement.time_ns)
+    return is_chosen and own.rank < other.rank and _expect_each_other(own, other)
+
+
+def _expect_each_other(own: ClusterSummary, other: ClusterSummary) -> bool:
+    return own.expects(other) and other.expects(own)
 
 
 def _has_replaced(new: ClusterSummary, old: ClusterSummary) -> bool:

@@ -61,6 +61,10 @@ def test_founders_that_ran_alone_before_they_heard_of_their_cluster_still_adopt_
     assert simulate_wrong_settings(10135)["served"]
 
 
+def test_members_that_have_stopped_do_not_stop_the_winner_once_they_get_their_list():
+    assert simulate_wrong_settings(20094)["served"]
+
+
 def delete_stores(data_dir):
     shutil.rmtree(data_dir)
     return data_dir

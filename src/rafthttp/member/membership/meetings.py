@@ -192,6 +192,7 @@ class Meetings:
             # One member of several may lack entries that the others have.
             has_data=self._search.has_found or len(servers) > 1,
             replacement=self._membership.notes.replacement,
+            has_lost=len(servers) == 1 and bool(self._membership.notes.rivals),
         )
 
     async def _ask(self, addresses: set[ServerAddress]) -> None:

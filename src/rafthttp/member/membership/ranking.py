@@ -2,8 +2,8 @@
 
 Two clusters have the same secret and call each other after a forgotten list of members, a recovery
 or a restore. Both members apply these rules to the same two summaries, and only to themselves. A
-member stops only for a cluster of a higher rank, and a rank does not fall. So two clusters never
-stop for each other, even if the summaries are out of date.
+member stops only for a cluster of a higher rank, and a rank does not fall while it serves. So two
+clusters never stop for each other, even if the summaries are out of date.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ class ClusterSummary(msgspec.Struct, frozen=True):
         members: The addresses in its list of members.
         has_data: Whether the cluster may have stored something of the user's.
         replacement: The recovery or the restore with which the cluster began.
+        has_lost: Whether this single member has stopped for another cluster in its previous run.
     """
 
     cluster_id: str
@@ -34,6 +35,7 @@ class ClusterSummary(msgspec.Struct, frozen=True):
     members: tuple[ServerAddress, ...]
     has_data: bool
     replacement: Replacement
+    has_lost: bool = False
 
     def __post_init__(self) -> None:
         parse_cluster_id(self.cluster_id)
@@ -62,11 +64,18 @@ class ClusterSummary(msgspec.Struct, frozen=True):
         return self.is_single and not self.has_data and self.lists_others
 
     @property
-    def rank(self) -> tuple[int, bool, bool, bool, str]:
+    def rank(self) -> tuple[int, bool, bool, bool, bool, str]:
         """The cluster with the higher rank serves on."""
         has_several = len(self.servers) > 1
         has_list = has_several or self.lists_others
-        return self.replacement.time_ns, has_several, self.has_data, has_list, self.cluster_id
+        return (
+            self.replacement.time_ns,
+            has_several,
+            self.has_data,
+            not self.has_lost,  # or it could stop the winner, once it is restarted with its list
+            has_list,
+            self.cluster_id,
+        )
 
     def expects(self, other: ClusterSummary) -> bool:
         """Return whether this member's list or configuration has the address of the other one."""

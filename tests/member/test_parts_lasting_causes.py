@@ -248,7 +248,7 @@ async def is_beside_a_recovered_cluster(site):
     await site.recover("n2")
     await site.start("n2")
     await site.start("n1")
-    yield "Another cluster than that of n1 runs on", "move their data directories aside"
+    yield "which has replaced this one", "stop this member, move those data aside"
     await site.restart_empty("n1")
 
 
@@ -361,6 +361,7 @@ STATES = [
 SHUT_DOWN = {
     has_left: ("worker",),
     has_stopped_after_an_error: ("member", "worker"),
+    is_beside_a_recovered_cluster: ("member", "worker"),
 }
 """Who gets a `ShutdownError` in which state. All other calls end with a `TimedOutError`."""
 
@@ -503,7 +504,7 @@ async def test_every_way_to_ask_names_the_cause_and_a_remedy_that_works(state, t
         for caller, name in product(("member", "worker", "client"), CALLS):
             assert kinds[caller, name] is (ShutdownError if caller in shut_down else TimedOutError)
         assert {line for line in commands if kinds[line] == 0} <= NEED_NO_LEADER
-        assert kinds["status"] == (1 if state is has_stopped_after_an_error else 3)
+        assert kinds["status"] == (1 if "member" in shut_down else 3)
 
         await anext(steps, None)
         await site.write()

@@ -24,7 +24,7 @@ from harness.server_simulator.two_clusters import Ledger
 from harness.server_simulator.wrong_settings.plan import Plan
 from rafthttp import Config, Lock, Node, RaftHttpError, recover_cluster
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.host.place.default_dir import DefaultDir
+from rafthttp.host.place import default_dir
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.security.secret_files import write_secret
@@ -66,7 +66,8 @@ def like_deployed() -> Generator[None]:
         for patch in (
             (type(os.environ), "__getitem__", lambda _, name: _ENVIRONMENT.get(outer)[name]),
             (type(os.environ), "__iter__", lambda _: iter(_ENVIRONMENT.get(outer))),
-            (DefaultDir, "is_in_test", False),
+            (default_dir.DefaultDir, "is_in_test", False),
+            (default_dir, "has_test_runner", lambda: False),
             (time, "gmtime", lambda seconds=None: gmtime(seconds or time.time())),
             *_CONSTANTS,
         ):

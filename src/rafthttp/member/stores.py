@@ -12,7 +12,12 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, StorageError
-from rafthttp.raft.runtime.log.stored_state import CONFIGURATIONS, decode_configurations
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.runtime.log.stored_state import (
+    CONFIGURATIONS,
+    decode_configurations,
+    has_existing_state,
+)
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.opened_directory import OpenedDirectory
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
@@ -96,7 +101,7 @@ async def open_stores(
 
     If this is cancelled, it first waits for the thread that opens the files, and closes them.
 
-    The node gets `id_if_new` if `server_id` is None, and the directory has no id yet.
+    The node gets `id_if_new` if `server_id` is None, and the directory has no state yet.
 
     Returns:
         The stores, and the id of the server that they belong to.
@@ -124,7 +129,7 @@ def _open_directory(
 ) -> tuple[Stores, ServerID]:
     # This locks the directory, for the snapshots too.
     try:
-        store = SqliteStore.open(data_dir, server_id, id_if_new=id_if_new)
+        store = SqliteStore.open(data_dir, None, id_if_new=server_id or id_if_new)
     except DirectoryInUseError as error:
         raise DirectoryInUseError(
             f"{error}. {_REMEDY}. Another node needs a directory of its own"
@@ -133,7 +138,15 @@ def _open_directory(
     try:
         snapshots = FileSnapshotStore(directory.path / SNAPSHOTS)
         snapshots._opened.given = directory.given / SNAPSHOTS
+        if store.node_id != (server_id or id_if_new) and _is_blank(store, snapshots):
+            store._set_node_id(server_id or id_if_new)  # an earlier start had wrong settings
+        store._check_node_id(server_id)
     except BaseException:
         store.close()
         raise
     return Stores(store, snapshots, f"data directory {data_dir}", directory), store.node_id
+
+
+def _is_blank(log: LogStore, snapshots: SnapshotStore) -> bool:
+    """Return whether the server of these stores has never been a part of any cluster."""
+    return log.get(CLUSTER_ID) is None and not has_existing_state(log, snapshots)

@@ -26,6 +26,7 @@ from rafthttp import (
 from rafthttp.http import Administrator, dial_tcp
 from rafthttp.member.membership import discovery, meetings, member
 from rafthttp.raft import FileSnapshotStore, SqliteStore, restore_backup
+from rafthttp.raft.errors import DataDirectoryError
 
 pytestmark = pytest.mark.slow
 
@@ -305,6 +306,18 @@ async def test_of_two_clusters_that_list_each_other_one_stops(tmp_path):
         for loser in losers:
             await hosts.refusal(loser)
         assert await hosts.orders(winner) == [order]
+
+
+async def test_a_directory_keeps_an_id_only_once_it_has_a_cluster(tmp_path):
+    waiting = {"address": "127.0.0.1:1", "members": ["127.0.0.1:1"], "data_dir": tmp_path}
+    async with Node(Shop, id="mistyped", **waiting):
+        pass
+    async with Node(Shop, **waiting) as node:
+        assert node.id == "127.0.0.1:1"
+    async with Node(Shop, id="n2", data_dir=tmp_path) as node:
+        await node.call(Shop.place, "tea")
+    with pytest.raises(DataDirectoryError, match="belongs to id 'n2', not 'n3'"):
+        await Node(Shop, id="n3", data_dir=tmp_path).start()
 
 
 async def test_a_new_node_with_an_address_and_a_directory_needs_a_list(tmp_path):

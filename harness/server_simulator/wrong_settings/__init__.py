@@ -26,7 +26,8 @@ A run counts each of these limits. No product could avoid the first two:
 3. Two clusters that each have several members, or were recovered or restored, serve on while only
    one side knows the other, unless one replaces the other. An outdated list looks the same.
 4. A directory keeps the id with which it has begun a cluster, even without data. So its host
-   refuses another id, and names the directory. Two hosts that have one id need not join.
+   refuses another id, and names the directory. Two hosts that have one id need not join. An empty
+   host with a new id asks the operator to remove the old one, and the run does so.
 
 A host like `member --listen` has its address and its directory on the command line, and runs the
 application's state machine. No process crashes, and no link fails.

@@ -15,7 +15,7 @@ from typing import Final
 
 from harness.invariants import InvariantError
 from harness.server_simulator.wrong_settings.hosts import Host
-from rafthttp import RaftError
+from rafthttp import RaftError, ServerID
 from rafthttp.raft.types import Configuration
 
 SAME_ID: Final = "limit: two directories have the same id"
@@ -170,6 +170,8 @@ class Oracle:
                     ready.append(host)
                 elif await host.probe("healthz") and (named := _named_in(text, host)):
                     refusing[host] = named
+                elif advice := re.search(r"run `rafthttp remove (\S+)`", text):
+                    await self._remove(ServerID(advice[1]))
             is_decided = len(ready) + len(refusing) == len(self._hosts)
             if is_decided and len(set(map(cluster_of, ready))) <= 1:
                 break
@@ -185,6 +187,14 @@ class Oracle:
         elif not ready and not self._lacks_majority(others):
             raise InvariantError(f"one cluster: none serves: {failures}")
         return ready, refusing
+
+    async def _remove(self, server_id: ServerID) -> None:
+        """Do as a host says that has lost its data, and now has another id at the same address."""
+        self.seen["limit: a host with a new id needs a removal"] = 1
+        for host in self._hosts:
+            with suppress(RaftError):  # only the leader can
+                if host.node is not None:
+                    await host.spawn(host.node.raft.remove_server(server_id, timeout=1))
 
     def _lacks_majority(self, hosts: Sequence[Host]) -> bool:
         """Return whether the operator has left these hosts, which do not refuse, too few."""

@@ -222,6 +222,8 @@ class Membership:
         self._finder.on_committed = self._removal.compare
         self._finder.waits_to_join = self._waits_to_join
         tasks.keep("looks for the other members", self._finder.run, is_needed=False)
+        if raft.failure is not None:  # it has stopped for another cluster already
+            return
         latest = raft.get_configuration()
         own_server = latest.configuration.get(self._id)
         if self.serves_at_once and own_server and own_server.address != ON_THE_MOVE:

@@ -40,6 +40,8 @@ def _servers(host: Host) -> Configuration:
 
 
 def _expects(host: Host, other: Host) -> bool:
+    if host.node is not None and host.node.address == other.address:
+        return False  # with that wrong address, it takes the other for itself
     listed = host.variables.get("RAFTHTTP_MEMBERS", "").split(",")
     return other.address in listed or _servers(host).by_address(other.address) is not None
 

@@ -199,6 +199,19 @@ async def test_a_member_with_data_takes_in_those_that_stored_nothing(tmp_path, o
         assert await hosts.orders(2) == ["tea"]
 
 
+async def test_a_member_that_stored_nothing_waits_for_one_that_still_has_no_address(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.run_alone(0, "tea")
+        await hosts.run_alone(1)
+        await hosts.start(0, ())
+        waiting = await hosts.start(1, [0, 1])
+        await until(lambda: "started as the only member" in (waiting.join_error or ""))
+        await hosts.stop(0)
+        await hosts.start(0, [0, 1])
+        await hosts.are_one_cluster(0, 1)
+        assert await hosts.orders(1) == ["tea"]
+
+
 async def test_a_founder_without_data_keeps_its_cluster_beside_new_members(tmp_path):
     """Its log index goes on, and with it the fencing tokens of its locks."""
     async with hosts_in(tmp_path) as hosts:

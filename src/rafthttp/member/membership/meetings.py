@@ -29,6 +29,7 @@ from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.stores import Stores
 from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, ReplicaFailedError
+from rafthttp.raft.offline.cluster_id import RIVALS
 from rafthttp.raft.raft import Raft, is_only_voter, stop_with
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -199,7 +200,7 @@ class Meetings:
         if self._membership.is_restoring and self._raft.state is not State.LEADER:
             return  # it may be a rehearsal; the members that it replaces call its address
         async with asyncio.TaskGroup() as group:
-            for address in sorted(addresses):
+            for address in sorted(addresses - {NO_ADDRESS}):
                 group.create_task(self._meet(address))
 
     async def _meet(self, address: ServerAddress) -> None:
@@ -219,6 +220,8 @@ class Meetings:
         if other is None:  # that server has no other cluster
             self._membership.silent_rivals.discard(address)
         elif (own := await self._summarize()) is not None:  # it may have taken a write meanwhile
+            if other.address == NO_ADDRESS:
+                other = msgspec.structs.replace(other, address=address)
             await self._compare(own, other)
 
     async def _note_if_stopped_rival(self, address: ServerAddress) -> None:
@@ -286,8 +289,10 @@ class Meetings:
         self.obstacle = Obstacle(f"{self._raft.id} has stopped: {text}", public_reason)
         self.joins_others = joins_others
         try:
-            await self._membership.notes.set_rivals(sorted(other.addresses - {NO_ADDRESS}))
+            await self._membership.notes.set_rivals(sorted(other.addresses))
+            # Without that note, the next start would move nothing, and stop again at once.
+            self.joins_others &= self._stores.log.get(RIVALS) is not None
         finally:
             stop_with(self._raft, ReplicaFailedError(text))
-            if joins_others:
+            if self.joins_others:
                 self.on_joining()

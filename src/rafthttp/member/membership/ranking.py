@@ -60,8 +60,11 @@ class ClusterSummary(msgspec.Struct, frozen=True):
 
     @property
     def may_join_others(self) -> bool:
-        """Whether the member loses nothing if it gives its cluster up, and knows whom to join."""
-        return self.is_single and not self.has_data and self.lists_others
+        """Whether the member loses nothing if it gives its cluster up, and knows whom to join.
+
+        One that has stopped before would have done so at its start, if it could.
+        """
+        return self.is_single and self.lists_others and not (self.has_data or self.has_lost)
 
     @property
     def rank(self) -> tuple[int, bool, bool, bool, bool, str]:

@@ -167,7 +167,14 @@ def web_server(directory, address):
         server.shut_down()
 
 
-def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
+@pytest.fixture
+def single_member(tmp_path):
+    """Give the directory `data` a cluster. Only then may a node with an address lack a list."""
+    code = "import rafthttp\nwith rafthttp.Node(data_dir='data').in_thread(): pass"
+    Program.check_output([sys.executable, "-c", code], cwd=tmp_path, timeout=60)
+
+
+def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, single_member, tmp_path):
     (address,) = make_addresses(1)
     try:
         with web_server(tmp_path, address):
@@ -177,7 +184,7 @@ def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_pat
 
 
 def test_a_member_that_only_names_the_address_is_used_while_it_is_the_one_there(
-    start, tmp_path, monkeypatch
+    start, single_member, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(nearby_member, "_RECHECK_SECONDS", 0.1)
     (address,) = make_addresses(1)
@@ -197,7 +204,7 @@ def test_a_member_that_only_names_the_address_is_used_while_it_is_the_one_there(
 
 
 @pytest.fixture
-def counting_site(start, tmp_path, monkeypatch):
+def counting_site(start, single_member, tmp_path, monkeypatch):
     (address,) = make_addresses(1)
     monkeypatch.setenv("RAFTHTTP_ADDRESS", address)
     monkeypatch.chdir(tmp_path)

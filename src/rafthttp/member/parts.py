@@ -193,7 +193,7 @@ class NodeParts:
         obstacle = self.meetings.obstacle or (None if has_joined else self.membership.obstacle)
         text = None if obstacle is None else obstacle.text
         overview = await self.monitor.overview(text, self.membership.recovery_advice)
-        return with_outsiders(overview, self.meetings.stopped_rivals, self.membership.lone_warning)
+        return with_outsiders(overview, self.meetings.stopped_rivals, self.meetings.lone_warning)
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""

@@ -96,6 +96,20 @@ class Meetings:
             return None
         return Obstacle(text, "belongs to one of two clusters")
 
+    @property
+    def lone_warning(self) -> str | None:
+        """For the dashboard, that this node keeps a cluster of its own, and has not declared it."""
+        raft = self._raft
+        if (
+            self._stores.directory is None
+            or len(raft.get_configuration().configuration.servers) != 1
+        ):
+            return None
+        members = self._membership.members
+        if not members:
+            return f"{raft.id} runs alone, without a list of members"
+        return f"None of the listed members has joined {raft.id}" if len(members) > 1 else None
+
     async def ask_at_start(self) -> None:
         """Ask before the member serves, if it would take writes at once or has stopped before."""
         notes = self._membership.notes

@@ -367,16 +367,6 @@ class Membership:
         )
 
     @property
-    def lone_warning(self) -> str | None:
-        """For the dashboard, that this node is a cluster of its own without having declared it."""
-        assert self._raft is not None, "`start` comes first"
-        if self.why_alone is not None:
-            return f"{self._id} runs alone, without a list of members"
-        if self._other_members and len(self._raft.get_configuration().configuration.servers) == 1:
-            return f"None of the listed members has joined {self._id}"
-        return None
-
-    @property
     def recovery_advice(self) -> str:
         """Why no leader can come, and what to do; or empty."""
         return "" if self._finder is None else advise_recovery(self._finder.lost_voters)

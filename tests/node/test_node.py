@@ -186,7 +186,7 @@ def count_forwards(leader: Node) -> list[ForwardRequest]:
     assert inner is not None
 
     async def counting(request: ForwardRequest) -> ForwardResponse:
-        if request.op != "report":  # members ask for these at any time
+        if request.op not in ("report", "meet"):  # members ask for these at any time
             seen.append(request)
         return await inner(request)
 
@@ -236,7 +236,7 @@ def answer_instead(leader: Node, answer: Callable[[], ForwardResponse]) -> list[
 
     async def broken(request: ForwardRequest) -> ForwardResponse:
         response = await inner(request)
-        if request.op == "report":  # members ask for it now and then
+        if request.op in ("report", "meet"):  # members ask for these now and then
             return response
         applied.append(request.op)
         return answer()

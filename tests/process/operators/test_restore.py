@@ -51,10 +51,7 @@ def test_a_restore_survives_old_members_and_a_killed_leader(
     cluster.start(first)
     for node in others:
         cluster.start(node, "--data-dir", str(node.data_dir.with_suffix(".old")))
-    wait_until(lambda: all((cluster.status(node) or {}).get("leader") for node in others))
-    put(others[0], b"of the old cluster")
-    wait_until(lambda: any("belongs to the cluster" in node.output() for node in others))
-    wait_until(lambda: "belongs to the cluster" in first.output())
+    wait_until(lambda: all("has replaced this one" in node.output() for node in others))
     assert "restored from a backup" in cluster.http.get(f"{first.url}/servers").text
     unready = cluster.http.get(f"{first.url}/readyz").text
     wait_until(lambda: "restored from a backup" in details(unready, first.output()))

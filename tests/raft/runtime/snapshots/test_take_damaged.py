@@ -179,4 +179,5 @@ async def test_a_large_snapshot_with_a_flipped_bit_is_installed_nowhere(
         assert [name.partition(" ")[0] for name in published] == [N2]
         assert published[0].split()[1][:41] == old[:41]
     assert "wrong checksum" in caplog.text
-    assert "lost in the middle of a snapshot" in caplog.text
+    # Only the transport says so, of "a message", if the next snapshot replaces this one at once.
+    assert "connection from n1:1 was lost in the middle of a" in caplog.text

@@ -55,21 +55,13 @@ def used_state(activation=None):
     return fsm
 
 
-@pytest.mark.parametrize(
-    ("version", "digest"),
-    [
-        (18, "4351ae6c227ee2a6f2da7b6a711daa99"),
-        (ClusterState.version, "7aeae13930e504073903c1f285b16bbd"),
-    ],
-)
-def test_the_schema_has_its_digest_and_its_commands(version, digest, monkeypatch):
-    monkeypatch.setattr(ClusterState, "version", version)
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == digest
+def test_the_schema_has_its_digest_and_its_commands():
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "828f3204ba9de47ee461199f65566cb1"
     names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
         change_queues compare confirm_lease_members consume declare end end_attempt end_drain
-        end_pause expire expire_all find_holders mark_cache_reads poll_clocks release renew
-        renew_for report_clock request_run revoke_claim rewind_cache share_cache trim_cache
-        unshare_cache withdraw"""
+        end_pause expire expire_all find_holders mark_cache_reads poll_clocks record_silences
+        release renew renew_all_for renew_for report_clock request_run revoke_claim rewind_cache
+        share_cache trim_cache unshare_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
@@ -80,12 +72,8 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
     assert TypedFSM(Counter, ClusterState).release == "1 (a53815)"
 
 
-@pytest.mark.parametrize(
-    ("version", "checksum"), [(18, 0x80AC6813), (ClusterState.version, 0xD724FD0D)]
-)
-def test_a_snapshot_has_its_bytes(version, checksum, monkeypatch):
-    monkeypatch.setattr(ClusterState, "version", version)
-    assert crc32(snapshot_of(used_state())) == checksum
+def test_a_snapshot_has_its_bytes():
+    assert crc32(snapshot_of(used_state())) == 0x31F3BDD3
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -122,6 +110,7 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.CanRenewFor(), ["canrenewfor"]),
         (locks.RenewFor(7, 0.5, 2), ["renewfor", 7, 0.5, 2]),
+        (locks.RenewAllFor([(7, 0.5, 2)]), ["renewallfor", [[7, 0.5, 2]]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
         (

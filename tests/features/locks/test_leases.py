@@ -225,6 +225,8 @@ class Process:
         leads = has_leader and self is self.world.processes[self.world.leader]
         for abandoned in self.silences.find_abandoned(has_leader=has_leader, leads=leads):
             self.call("expire", *abandoned, then=ignore)
+        if leads and (silences := self.silences.find_unrecorded()):
+            self.call("record_silences", silences, then=ignore)
         if due := self.leases.due(now):
             self.call("renew", [one.fence for one in due], then=partial(self.renewed, due))
         self.use_lock(now)
@@ -363,7 +365,9 @@ def test_the_random_schedules_find_a_lock_without_a_margin(
 def test_a_late_answer_does_not_undo_a_later_and_shorter_ttl():
     own = LockLeases()
     lease = own.add("stock", "request", 10, 0, (1, True))
+    own.set_deadline(lease, 101)
     earlier = own.begin_ttl_change(lease, 100, now=1)
+    own.set_deadline(lease, 3)
     own.begin_ttl_change(lease, 2, now=1)
     own.end_ttl_change(lease, 100, earlier)
     own.confirm([lease], [lease.fence], sent=1, now=1.5)

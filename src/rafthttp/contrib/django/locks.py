@@ -15,7 +15,7 @@ import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final, Self, TypeVar, cast
@@ -85,6 +85,7 @@ class _Acquisition:
     ends: float = math.inf
     timer: asyncio.TimerHandle | None = None
     finalizer: weakref.finalize[Any, Any] | None = None
+    extending: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
     def keeper(self) -> LockKeeper:
@@ -99,9 +100,7 @@ class _Acquisition:
         hold.enter()
         try:
             if timeout and timeout != math.inf:
-                await self.keeper.take_for_deadline(hold)
-                await self._end_at(read_clock() + timeout, waits=True)
-                await self.keeper.wait_for_long_ttl(hold)
+                self._end_at(await self.keeper.take_for(hold, timeout))
             else:
                 await self.keeper.take(hold)
         except BaseException as error:
@@ -111,11 +110,17 @@ class _Acquisition:
             raise
         return True
 
-    async def extend(self, seconds: float, *, replaces: bool, waits: bool) -> bool:
-        if not self.is_owned:
-            return False
-        await self._end_at((read_clock() if replaces else self.ends) + seconds, waits=waits)
-        return not self.hold.is_lost() or read_clock() >= self.ends
+    async def extend(self, seconds: float, *, replaces: bool) -> bool:
+        """Move the end. Until the cluster has confirmed that, the earlier of both ends counts."""
+        async with self.extending:
+            if not self.is_owned:
+                return False
+            ends = (read_clock() if replaces else self.ends) + seconds
+            self._end_at(min(self.ends, ends))
+            if not await self.keeper.set_deadline(self.hold, ends):
+                return read_clock() >= ends  # then it has ended as it should
+            self._end_at(ends)
+            return True
 
     async def end(self) -> None:
         """Give the lock back in the background, unless that is done."""
@@ -129,12 +134,11 @@ class _Acquisition:
         self.finalizer = weakref.finalize(lock, self.background.post, end)
         self.finalizer.atexit = False  # a daemon thread may still work in its block
 
-    async def _end_at(self, ends: float, *, waits: bool) -> None:
+    def _end_at(self, ends: float) -> None:
         if self.timer is not None:
             self.timer.cancel()
         self.ends = ends
         self.timer = asyncio.get_running_loop().call_later(ends - read_clock(), self._end)
-        await self.keeper.set_deadline(self.hold, ends, waits=waits)
 
     def _end(self) -> None:
         _end_hold(self.keeper, self.hold)
@@ -241,15 +245,19 @@ class CacheLock:
 
     @never_definite()
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
-        """Add seconds to the time that is left, or replace it. The errors are as for `release`."""
+        """Add seconds to the time that is left, or replace it.
+
+        Raises:
+            LockError: as for `release`.
+            RaftError: the cluster has not confirmed it, so the holder has gained no time.
+        """
         held = self._held()
         if not self.timeout:
             kind = LockError if self.timeout is None else LockNotOwnedError  # as in redis-py
             text = f"the lock {self.name!r} has no timeout that could be extended"
             raise kind(text, lock_name=self.name)
-        waits = not self._cluster.outage.is_known
-        extend = partial(held.extend, float(additional_time), replaces=replace_ttl, waits=waits)
-        if not held.background.run(lambda _: extend()):
+        extend = partial(held.extend, float(additional_time), replaces=replace_ttl)
+        if not (held.is_owned and self._run_until_outage(held.background, lambda _: extend())):
             raise self._not_owned()
         return True
 

@@ -29,6 +29,12 @@ REVOKED_CLAIMS_SINCE: Final = 17
 CHANGED_TTLS_SINCE: Final = 18
 """The version of `ClusterState` that has `Locks.renew_for` and `Claim.ttl_serial`."""
 
+BATCHED_TTLS_SINCE: Final = 19
+"""The version of `ClusterState` that has `Locks.renew_all_for`."""
+
+SILENCES_SINCE: Final = 19
+"""The version of `ClusterState` that has `Locks.record_silences` and `Claim.silent_for`."""
+
 _WITHDRAWN_MAX: Final = 10_000
 """Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
 
@@ -39,6 +45,7 @@ _WITHDRAWN_MAX: Final = 10_000
     held_since=HELD_TIMES_SINCE,
     is_revoked=REVOKED_CLAIMS_SINCE,
     ttl_serial=CHANGED_TTLS_SINCE,
+    silent_for=SILENCES_SINCE,
 )
 @dataclass
 class Claim:
@@ -55,6 +62,7 @@ class Claim:
         held_since: when it got the lock, in the same way; 0 while it waits.
         is_revoked: whether it can no longer be renewed (`Locks.revoke_claim`).
         ttl_serial: of the last `Locks.renew_for` that has changed its ttl.
+        silent_for: seconds since the last renewal, as far as a leader has recorded them.
     """
 
     name: str
@@ -66,6 +74,7 @@ class Claim:
     held_since: int = 0
     is_revoked: bool = False
     ttl_serial: int = 0
+    silent_for: float = 0.0
 
 
 class _Derived:
@@ -112,7 +121,7 @@ class Locks(FeatureState):
         queue = self.queues.setdefault(name, [])
         fences = self._fences()
         if (fence := fences.get((name, request))) is not None:
-            self.claims[fence].renewed = self.entry.index
+            self.renew([fence])
             return fence, fence == queue[0]
         fence = fences[name, request] = self.entry.index
         has_time = self.entry.version >= CLAIM_TIMES_SINCE
@@ -131,6 +140,7 @@ class Locks(FeatureState):
         kept = [fence for fence in fences if fence in claims and not claims[fence].is_revoked]
         for fence in kept:
             claims[fence].renewed = index
+            claims[fence].silent_for = 0.0
         return kept
 
     @since(CHANGED_TTLS_SINCE)
@@ -145,10 +155,29 @@ class Locks(FeatureState):
         if claim is None or claim.is_revoked:
             return False
         if serial > claim.ttl_serial:
-            claim.renewed = self.entry.index
+            self.renew([fence])
             claim.ttl = ttl
             claim.ttl_serial = serial
         return True
+
+    @since(BATCHED_TTLS_SINCE)
+    @command
+    def renew_all_for(self, renewals: list[tuple[int, float, int]]) -> list[int]:
+        """Call `renew_for` with each set of arguments. Return the fences for which it is true."""
+        return [fence for fence, ttl, serial in renewals if self.renew_for(fence, ttl, serial)]
+
+    @since(SILENCES_SINCE)
+    @command
+    def record_silences(self, silences: list[tuple[int, int, float]]) -> None:
+        """Keep what the leader has counted, so that a restart does not begin the count anew.
+
+        Each silence is a fence, the log index of its last renewal, and the seconds since then. It
+        has no effect on a claim that was renewed meanwhile.
+        """
+        for fence, renewed, seconds in silences:
+            claim = self.claims.get(fence)
+            if claim is not None and claim.renewed == renewed:
+                claim.silent_for = max(claim.silent_for, seconds)
 
     @since(FORMAT_1_SINCE)
     @command

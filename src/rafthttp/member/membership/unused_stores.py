@@ -40,7 +40,8 @@ _HOUSEKEEPING: Final = tuple(
     for name in (
         *("activate", "compare"),
         *("poll_clocks", "report_clock", "confirm_lease_members", "share_cache", "unshare_cache"),
-        *("acquire", "renew", "renew_for", "release", "withdraw", "expire", "expire_all"),
+        *("acquire", "renew", "renew_for", "renew_all_for", "release", "withdraw"),
+        *("record_silences", "expire", "expire_all"),
         *("find_holders", "declare", "begin", "end", "begin_attempt", "end_attempt", "consume"),
     )
 )

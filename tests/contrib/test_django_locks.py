@@ -10,6 +10,8 @@ from django.conf import UserSettingsHolder, global_settings, settings
 
 from harness.faults.interruptions import is_interrupted
 from harness.waiting import TIMEOUT_SECONDS
+from rafthttp import Outcome, TimedOutError
+from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.contrib.django import LockError, LockNotOwnedError, MemoryCache
 from rafthttp.features.locks import claims
 from rafthttp.raft.runtime.clock import boot_ns
@@ -130,6 +132,35 @@ def test_a_block_may_only_warn_that_its_lock_has_ended(cache, caplog):
     with lock:
         lock.extend(0, replace_ttl=True)
     assert "has reached its timeout" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", [lambda lock: lock.extend(1000), lambda lock: lock.reacquire()])
+def test_more_time_that_the_cluster_has_not_confirmed_is_an_error_and_counts_not(
+    cache, monkeypatch, call
+):
+    async def get_no_answer(*_):
+        raise TimedOutError("no answer", outcome=Outcome.UNKNOWN)
+
+    lock = cache.lock("a", timeout=100)
+    assert lock.acquire()
+    ends = lock._held().ends
+    monkeypatch.setattr(RemoteClaims, "renew_for", get_no_answer)
+    with pytest.raises(TimedOutError):
+        call(lock)
+    assert lock._held().ends == ends
+    lock.release()
+
+
+@pytest.mark.slow
+def test_the_extensions_of_several_threads_add_up(cache):
+    lock = cache.lock("a", timeout=100, thread_local=False)
+    assert lock.acquire()
+    ends = lock._held().ends
+    with ThreadPoolExecutor(8) as threads:
+        assert all(threads.map(lock.extend, [100] * 8))
+    assert lock._held().ends == pytest.approx(ends + 800, abs=0.001)
+    lock.release()
 
 
 def test_a_timeout_of_0_means_for_ever(cache):

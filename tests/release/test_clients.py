@@ -53,6 +53,21 @@ def test_clients_and_members_of_both_versions_share_the_cache(release, today, tm
                 client.run(cluster.environment(client, member), "cache_client", next(runs))
 
 
+def test_todays_client_renews_many_locks_at_each_step_of_an_upgrade(release, today, tmp_path):
+    with TypedCluster(tmp_path, 2) as cluster:
+        first, second = cluster.members
+        environment = cluster.environment(today, first) | {"RAFTHTTP_MEMBERS": first}
+        cluster.start(release)
+        cluster.write(2)
+        today.run(environment, "lock_renewals")  # the member reads only the first of a batch
+        cluster.start(today, first)
+        today.run(environment, "lock_renewals")  # it reads all, but the other lacks the command
+        cluster.start(today, second)
+        cluster.wait_for_upgrade()
+        today.run(environment, "lock_renewals")
+        cluster.check_copies()
+
+
 def test_busy_clients_and_members_of_both_versions_work_together(release, today, tmp_path):
     with TypedCluster(tmp_path, 1) as cluster:
         (member,) = cluster.members

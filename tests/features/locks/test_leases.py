@@ -316,6 +316,28 @@ def test_the_random_schedules_find_two_holders_after_a_wrong_revocation(locks: t
     assert "2 holders after" in str(find_failure(range(40), REVOKING, locks=locks))
 
 
+class RecordsAnyRenewal(Locks):
+    @command
+    def record_silences(self, silences: list[tuple[int, int, float]]) -> None:
+        for fence, _, seconds in silences:
+            if fence in self.claims:
+                self.claims[fence].silent_for = seconds
+
+
+@pytest.mark.parametrize("seed_count", small_and_full(3, 30))
+def test_no_lock_ends_early_if_processes_count_on_from_records(seed_count, monkeypatch):
+    monkeypatch.setattr(leases, "_UNRECORDED_SECONDS_MIN", 0.2 * TTL)
+    monkeypatch.setattr(leases, "_RECORD_PAUSE_SECONDS", 0)
+    assert find_failure(range(seed_count), Faults(kill=0.2)) is None
+
+
+@pytest.mark.wide
+def test_the_random_schedules_find_a_record_that_outlasts_a_renewal(monkeypatch):
+    monkeypatch.setattr(leases, "_UNRECORDED_SECONDS_MIN", 0.2 * TTL)
+    monkeypatch.setattr(leases, "_RECORD_PAUSE_SECONDS", 0)
+    assert "2 holders" in str(find_failure(range(40), Faults(kill=0.2), locks=RecordsAnyRenewal))
+
+
 class AnyRenewal(Locks):
     @command
     def expire(self, fence: int, renewed: int) -> bool:

@@ -24,6 +24,7 @@ from rafthttp.interpreter import bare_fork
 from rafthttp.member.copies import repair
 from rafthttp.member.releases import trials
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
+from rafthttp.state.replica import child_process
 from rafthttp.testing import open_backup
 
 
@@ -204,6 +205,29 @@ async def test_a_long_pause_waits_for_the_operator(tmp_path, run):
         code, text = await run(node, "release", "activate")
         assert (code, "The state from before is the backup" in text) == (0, True), text
         await until(lambda: is_migrated(nodes), "the migration")
+
+
+@pytest.mark.wide
+async def test_a_fork_that_waits_for_a_lock_is_replaced_and_a_migration_may_sleep(
+    tmp_path, monkeypatch
+):
+    try_in_fork = trials._try_in_fork
+    has_waited = tmp_path / "has-waited"
+
+    def wait_in_first_fork(*arguments):
+        if not has_waited.exists():
+            has_waited.touch()
+            threading.Event().wait()
+        return try_in_fork(*arguments)
+
+    monkeypatch.setattr(trials, "_try_in_fork", wait_in_first_fork)
+    monkeypatch.setattr(child_process, "_IDLE_POLLS_MAX", 4)  # less than `Slow` sleeps
+    async with TypedNodes(tmp_path, FirstShop, 1) as nodes:
+        await nodes.running[0].call(FirstShop.add, "ann", 3)
+        await deploy(nodes, Slow)
+        await patiently(nodes.running[0].read)
+        await until(lambda: is_migrated(nodes), "the migration")
+    assert has_waited.exists()
 
 
 async def patiently(function, *arguments):

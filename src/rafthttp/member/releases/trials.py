@@ -29,7 +29,12 @@ from rafthttp.raft.errors import ForwardError, RaftError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control
 from rafthttp.raft.types import Leader, Server, ServerAddress
 from rafthttp.state.encoding.schema import sources_differ
-from rafthttp.state.replica.child_process import ChildError, ChildProcess, CrashedChildError
+from rafthttp.state.replica.child_process import (
+    ChildError,
+    ChildProcess,
+    CrashedChildError,
+    StalledChildError,
+)
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.replica.snapshots import Snapshot
@@ -188,10 +193,12 @@ class Trials:
         progress = _Progress(self._migration_seconds())
         try:
             check_room_for_copy()
-            process = await self._start_process(order, is_fresh=is_fresh)
+            process = await self._start_process(order, progress, is_fresh=is_fresh)
             outcome = await asyncio.to_thread(_follow, process, cast("BinaryIO", progress))
         except MemoryError as error:
             return TrialOutcome(inability=f"it lacks the memory for a copy of its state: {error}")
+        except StalledChildError as error:
+            return TrialOutcome(interruption=str(error))
         except ChildError as error:
             if isinstance(error, CrashedChildError) and progress.is_migrating:
                 return TrialOutcome(TrialResult([f"the migration has crashed ({error})"]))
@@ -205,14 +212,16 @@ class Trials:
         return msgspec.json.decode(outcome, type=TrialOutcome)
 
     async def _start_process(
-        self, order: TrialOrder, *, is_fresh: bool
+        self, order: TrialOrder, progress: _Progress, *, is_fresh: bool
     ) -> ChildProcess | FreshProcess:
         """Start a fork on this thread, with whose end it is killed, or else a new interpreter."""
         fsm = self._fsm
         causes = []
         if not is_fresh:
             try:
-                return ChildProcess(partial(_try_in_fork, fsm, order), may_be_idle=True)
+                return ChildProcess(
+                    partial(_try_in_fork, fsm, order), may_be_idle=lambda: progress.is_migrating
+                )
             except ChildError as error:
                 causes.append(str(error))
         try:

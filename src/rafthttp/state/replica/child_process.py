@@ -57,13 +57,18 @@ class ChildProcess:
 
     Args:
         function: runs in the child. It writes to a file, and returns a text.
-        may_be_idle: whether it may do nothing for long. The caller then limits its time.
+        may_be_idle: returns whether it may now be idle for long. The caller then limits its time.
 
     Raises:
         ChildError: this process cannot fork.
     """
 
-    def __init__(self, function: Callable[[BinaryIO], str], *, may_be_idle: bool = False) -> None:
+    def __init__(
+        self,
+        function: Callable[[BinaryIO], str],
+        *,
+        may_be_idle: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._may_be_idle = may_be_idle
         try:
             self._pid, self._pipe = _start(function)
@@ -135,9 +140,10 @@ class ChildProcess:
             self._check_memory()
             sink.flush()
             is_running, ticks = _activity(self._pid)
-            idle_polls = 0 if is_running or ticks != seen_ticks else idle_polls + 1
+            is_fine = is_running or ticks != seen_ticks or self._may_be_idle()
+            idle_polls = 0 if is_fine else idle_polls + 1
             seen_ticks = ticks
-            if idle_polls >= _IDLE_POLLS_MAX and not self._may_be_idle:
+            if idle_polls >= _IDLE_POLLS_MAX:
                 raise StalledChildError(
                     f"the forked process {self._pid} did nothing for"
                     f" {idle_polls * _POLL_MILLISECONDS / 1000:g} s, perhaps because it needs a"

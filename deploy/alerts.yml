@@ -300,6 +300,17 @@ groups:
           summary: "The queue {{ $labels.name }} of {{ $labels.job }} has dead letters"
           description: Read their errors with rafthttp queue show --dead. Then revive or purge them.
 
+      - alert: RaftDeadLettersNearlyFull
+        expr: |
+          max by (job, name) (raft_queue_kept_bytes / raft_queue_limit_bytes and on (job, instance) raft_is_leader == 1) >= 0.8
+          or max by (job, name) (raft_queue_kept_bytes and on (job, instance) raft_is_leader == 1) > 0
+          and on (job) max by (job) (raft_queues_kept_bytes / raft_queues_limit_bytes and on (job, instance) raft_is_leader == 1) >= 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Dead letters have 80 % of their room, beyond which the queue {{ $labels.name }} of {{ $labels.job }} refuses new tasks"
+          description: Read their errors with rafthttp queue show --dead. Then revive or purge them.
+
       - alert: RaftQueueNearlyFull
         expr: max by (job, name) ((raft_queue_delayed_bytes > raft_queue_size_bytes / 2 or raft_queue_size_bytes - raft_queue_delayed_bytes or raft_queue_size_bytes) / raft_queue_limit_bytes and on (job, instance) raft_is_leader == 1) >= 0.8
         for: 1m

@@ -3,9 +3,9 @@
     python -m bench.figures.celery_cost [--quick]
 
 Each version has one `rafthttp member --listen`, one producer, and one prefork worker with four
-processes, `acks_late` and results in the cluster. A task only notes when it begins. The versions
-take turns, and each goes first in every other pair. A ratio is today's tasks for each second of the
-member's processor time, divided by the release's.
+processes and results in the cluster. A task only notes when it begins. The versions take turns, and
+each goes first in every other pair. A ratio is today's tasks for each second of the member's
+processor time, divided by the release's. All is measured with `acks_late`, and then without.
 
 1. A worker starts, and drains a queue. The member's time includes that start, but no enqueue.
 2. The producer sends a steady flow to that worker, with a pause of 5 ms after each task.
@@ -56,7 +56,12 @@ def _run_round(broker: Broker, member_pid: int, tasks: int) -> Values:
 
 
 def start_version(
-    stack: ExitStack, directory: Path | None, library: Library, tasks: int
+    stack: ExitStack,
+    directory: Path | None,
+    library: Library,
+    tasks: int,
+    *,
+    acks_late: bool = True,
 ) -> Callable[[], Values]:
     """Start the member and the producer of a version, and return what measures one round."""
     home = Path(stack.enter_context(tempfile.TemporaryDirectory("", "bench-", directory)))
@@ -65,6 +70,7 @@ def start_version(
     variables = {
         "QUEUE_BROKER": url,
         "QUEUE_BACKEND": url,
+        "QUEUE_ACKS_LATE": str(acks_late),
         "RAFTHTTP_CLIENT_KEY_FILE": str(member.key_file),
         "PYTHONPATH": library.environment(home)["PYTHONPATH"],
     }
@@ -76,16 +82,21 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both versions in turn."""
     pair_count, tasks = (1, 100) if quick else (8, 1200)
     release = build(PREVIOUS)
-    with ExitStack() as stack:
-        versions = [start_version(stack, directory, library, tasks) for library in (release, TODAY)]
-        pairs = [(old, new) for old, new in take_turns(versions, pair_count)]
     unit = "tasks for each second of the member's processor"
-    lines = [
-        line(f"a drain: {unit}", pairs, "drain"),
-        line(f"a steady flow: {unit}", pairs, "flow"),
-        line(f"lone tasks: {unit}", pairs, "lone"),
-        line("a drain: tasks for each second of the clock", pairs, "rate"),
-    ]
+    lines = []
+    for acks_late, kind in ((True, "with acks_late"), (False, "without acks_late")):
+        with ExitStack() as stack:
+            versions = [
+                start_version(stack, directory, library, tasks, acks_late=acks_late)
+                for library in (release, TODAY)
+            ]
+            pairs = [(old, new) for old, new in take_turns(versions, pair_count)]
+        lines += [
+            line(f"a drain {kind}: {unit}", pairs, "drain"),
+            line(f"a steady flow {kind}: {unit}", pairs, "flow"),
+            line(f"lone tasks {kind}: {unit}", pairs, "lone"),
+            line(f"a drain {kind}: tasks for each second of the clock", pairs, "rate"),
+        ]
     return Figure(f"What Celery costs a member, against release {release.name}", lines)
 
 

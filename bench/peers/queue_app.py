@@ -2,7 +2,7 @@
 
 QUEUE_BROKER is the broker's URL. Each task that begins appends `TEXT TIME` to the file QUEUE_RUNS,
 with the time of the clock that all processes of a machine share. If QUEUE_BACKEND is set, the tasks
-store their results at that URL.
+store their results at that URL. They have `acks_late`, unless QUEUE_ACKS_LATE is `False`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ _URL = os.environ["QUEUE_BROKER"]
 _BACKEND_URL = os.environ.get("QUEUE_BACKEND")
 
 app = Celery("bench", broker=_URL, backend=_BACKEND_URL)
-app.conf.update(task_acks_late=True, task_ignore_result=_BACKEND_URL is None)
+app.conf.task_acks_late = os.environ.get("QUEUE_ACKS_LATE") != "False"
+app.conf.task_ignore_result = _BACKEND_URL is None
 if _URL.startswith("rafthttp:"):
     # Importing the transport connects handlers to each task, which would slow the other brokers.
     app.conf.broker_transport = "rafthttp.contrib.celery:Transport"

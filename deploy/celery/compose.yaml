@@ -1,5 +1,5 @@
 # One member without an application, a Celery worker and beat. Replace `tasks` by your application.
-# The application needs the settings broker_transport, task_acks_late and task_reject_on_worker_lost.
+# The application needs the setting broker_transport.
 # See docs/how-to/operating/compose.md.
 # Set COMPOSE_PROJECT_NAME before the first start: the volume is named after it.
 

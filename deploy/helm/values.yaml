@@ -67,7 +67,7 @@ worker:
   enabled: false
   # By default that of the members.
   image: ""
-  # The application needs the settings broker_transport, task_acks_late and task_reject_on_worker_lost.
+  # The application needs the setting broker_transport.
   command: [celery, --app, tasks, worker, --loglevel, INFO, --concurrency, "2"]
   replicas: 1
   env: []

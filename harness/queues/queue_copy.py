@@ -12,7 +12,15 @@ from harness.stored_states import check_after_command
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.operations import Event, Join, Prefetch, Settlement, Update, Work
+from rafthttp.features.queues.operations import (
+    Event,
+    Join,
+    Prefetch,
+    Settlement,
+    Update,
+    UpdateWithBegins,
+    Work,
+)
 from rafthttp.features.queues.records import Consumer, Figures
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.fsm import TypedFSM
@@ -125,8 +133,9 @@ class QueueCopy:
             "takes_reports": consumer.takes_reports,
             "is_stopping": consumer.is_stopping,
         }
+        kind = UpdateWithBegins if "begun" in fields else Update
         return self._consume(
-            Update(f"consumer/{name}", consumer.fence, self.turns[name], **unchanged | fields)
+            kind(f"consumer/{name}", consumer.fence, self.turns[name], **unchanged | fields)
         )
 
     def end(self, name: str, event: Event = "done", position: int = 0, **fields: Any) -> None:

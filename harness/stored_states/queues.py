@@ -72,7 +72,7 @@ def _check_consumer(state: QueueState, owner: str, consumer: Consumer) -> None:
     require(state.message_queues.keys() >= set(consumer.queues), "queues of a consumer", owner)
     deliveries = [*consumer.held, consumer.last, state.last_delivery]
     require(deliveries == sorted(deliveries), "deliveries rise", owner)
-    noted = {*consumer.suspects, *consumer.timeouts, *consumer.revoked}
+    noted = {*consumer.suspects, *consumer.timeouts, *consumer.revoked, *consumer.begun}
     require(noted <= consumer.held.keys(), "notes of deliveries", owner)
     require(consumer.held_live <= records.HELD_MAX, "limit of deliveries", owner)
 
@@ -176,9 +176,15 @@ def _check_reply_deadlines(state: QueueState) -> None:
 
 
 def _check_limits(state: QueueState) -> None:
-    dead_count = len(state.dead_letters)
-    dead_fit = dead_count <= records.DEAD_MAX and state.dead_bytes <= records.DEAD_BYTES_MAX
-    require(dead_fit or dead_count == 1, "limit of dead letters", _ALL)
+    evictable = list(state.dead_letters.values())
+    if state._active_version >= records.KEPT_LETTERS_SINCE:
+        evictable = [letter for letter in evictable if not letter.queue.startswith("task/")]
+        numbers = [letter.number for letter in evictable]
+        require_equal(list(state.evictable_letters), numbers, "index of evictable letters", _ALL)
+    evictable_bytes = _cost_of(evictable)
+    require_equal(state.kept_bytes, state.dead_bytes - evictable_bytes, "totals", "kept_bytes")
+    dead_fit = len(evictable) <= records.DEAD_MAX and evictable_bytes <= records.DEAD_BYTES_MAX
+    require(dead_fit or len(evictable) == 1, "limit of dead letters", _ALL)
     require(len(state.declared_expiries_ns) <= records.QUEUES_MAX, "limit of declarations", _ALL)
     recent_count = len(state.recent_revocations_ns)
     require(recent_count <= revocations.RECENT_MAX, "limit of revocations", _ALL)

@@ -493,6 +493,39 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}, {labels: '{job="due"}', value: 1}, {labels: '{job="delayed"}', value: 1}]
 
+  - name: RaftDeadLettersNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'raft_queue_kept_bytes{job="bad",instance="a",name="task/mail"}', values: '80x90'}
+      - {series: 'raft_queue_limit_bytes{job="bad",instance="a",name="task/mail"}', values: '100x90'}
+      - {series: 'raft_queues_kept_bytes{job="bad",instance="a"}', values: '80x90'}
+      - {series: 'raft_queues_limit_bytes{job="bad",instance="a"}', values: '400x90'}
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_queue_kept_bytes{job="together",instance="a",name="task/mail"}', values: '1x90'}
+      - {series: 'raft_queue_limit_bytes{job="together",instance="a",name="task/mail"}', values: '100x90'}
+      - {series: 'raft_queues_kept_bytes{job="together",instance="a"}', values: '320x90'}
+      - {series: 'raft_queues_limit_bytes{job="together",instance="a"}', values: '400x90'}
+      - {series: 'raft_is_leader{job="together",instance="a"}', values: '1x90'}
+      - {series: 'raft_queue_kept_bytes{job="good",instance="a",name="task/mail"}', values: '79x90'}
+      - {series: 'raft_queue_limit_bytes{job="good",instance="a",name="task/mail"}', values: '100x90'}
+      - {series: 'raft_queues_kept_bytes{job="good",instance="a"}', values: '319x90'}
+      - {series: 'raft_queues_limit_bytes{job="good",instance="a"}', values: '400x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_queue_kept_bytes{job="good",instance="stale",name="task/mail"}', values: '99x90'}
+      - {series: 'raft_queue_limit_bytes{job="good",instance="stale",name="task/mail"}', values: '100x90'}
+      - {series: 'raft_queues_kept_bytes{job="good",instance="stale"}', values: '399x90'}
+      - {series: 'raft_queues_limit_bytes{job="good",instance="stale"}', values: '400x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queue_kept_bytes{job="healthy",instance="a",name="task/mail"}', values: '0x90'}
+      - {series: 'raft_queue_limit_bytes{job="healthy",instance="a",name="task/mail"}', values: '100x90'}
+      - {series: 'raft_queues_kept_bytes{job="healthy",instance="a"}', values: '400x90'}
+      - {series: 'raft_queues_limit_bytes{job="healthy",instance="a"}', values: '400x90'}
+      - {series: 'raft_is_leader{job="healthy",instance="a"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftDeadLettersNearlyFull",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}, {labels: '{job="together"}', value: 1}]
+
   - name: RaftQueuesNearlyFull
     interval: 1m
     input_series:

@@ -47,8 +47,6 @@ from celery import Celery
 
 app = Celery("tasks")
 app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
-app.conf.task_acks_late = True
-app.conf.task_reject_on_worker_lost = True
 # Ticks expire, so that old ones cannot hide a beat that has stopped.
 app.conf.beat_schedule["tick"] = dict(task="tasks.tick", schedule=2, options=dict(expires=3))
 

@@ -48,14 +48,6 @@ def test_a_guide_has_the_setting_of_the_deployed_file(guide, text, file, setting
     assert text.format(number) in read_guide(guide)
 
 
-def test_the_checklist_has_each_setting_that_the_promise_for_celery_needs():
-    promises = (ROOT / "docs/explanation/guarantees.md").read_text("utf-8")
-    # With only the first, Celery acknowledges a task whose process in the pool was killed.
-    for setting in ("task_acks_late", "task_reject_on_worker_lost"):
-        assert f"`{setting}`" in promises
-        assert f"`{setting} = True`" in read_guide("production")
-
-
 def test_the_checklist_has_the_first_two_sizes_of_the_reference():
     limits = (ROOT / "docs/reference/limits.md").read_text("utf-8")
     sizes = r"\| \d+ GiB \| \d+ GiB \|"

@@ -73,7 +73,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x31F3BDD3
+    assert crc32(snapshot_of(used_state())) == 0x0D343804
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -109,8 +109,7 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.Change([locks.Release("a", "r")]), ["change", [["release", "a", "r"]]]),
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.CanRenewFor(), ["canrenewfor"]),
-        (locks.RenewFor(7, 0.5, 2), ["renewfor", 7, 0.5, 2]),
-        (locks.RenewAllFor([(7, 0.5, 2)]), ["renewallfor", [[7, 0.5, 2]]]),
+        (locks.RenewFor(7, 0.5, 2, ((8, 1.5, 3),)), ["renewfor", 7, 0.5, 2, [[8, 1.5, 3]]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
         (
@@ -167,6 +166,11 @@ def test_a_snapshot_of_version_6_is_restored():
             ),
             ["update", "c", 1, 2, None, [[5, 7, "lost", 0, "", b""]], [], False, 3, True, False],
         ),
+        (
+            queues.UpdateWithBegins("c", 1, 2, None, [], [], False, 3, True, False, [5]),
+            ["updatewithbegins", "c", 1, 2, None, [], [], False, 3, True, False, [5]],
+        ),
+        (queues.Finish("c", 5, 7, 9), ["finish", "c", 5, 7, 9]),
         (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
         (queues.ReceiveTraced("c", 1, 2), ["receivetraced", "c", 1, 2]),
         (queues.Listen(["t"], 1), ["listen", ["t"], 1]),

@@ -7,8 +7,6 @@ from channels.layers import get_channel_layer
 import rafthttp.contrib.celery  # noqa: F401 - registers rafthttp://
 
 app = Celery("chat", broker="rafthttp://", backend="rafthttp://")
-app.conf.task_acks_late = True  # the task of a killed worker runs again
-app.conf.task_reject_on_worker_lost = True  # and that of a killed process of its pool
 
 
 @app.task

@@ -9,5 +9,5 @@ late_acks.GATHER_SECONDS = 3600
 
 @app.task(name="work_once", acks_late=False)
 def work_once(text: str) -> str:
-    """Do as `work`, but be acknowledged before the run."""
+    """Do as `work`, but never run twice."""
     return work(text)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import billiard
 from celery import Celery
-from celery.exceptions import Reject
+from celery.exceptions import Ignore, Reject
 from celery.signals import task_revoked
 from celery.worker.control import control_command
 from celery.worker.request import Request
@@ -84,6 +84,7 @@ def misbehave(way: str, *_) -> str:
     raise {
         "requeues": Reject("busy", requeue=True),
         "rejects": Reject("never", requeue=False),
+        "ignores": Ignore(),
         "raises": KeyError("missing"),
         "exits": SystemExit(3),
         "exhausts": MemoryError(),

@@ -53,6 +53,9 @@ def upgrade(state: QueueState, earlier_version: int) -> None:
     if records.BUSY_QUEUES_SINCE in new_versions:
         _upgrade_revoked(state)
         _upgrade_replies(state)
+    if records.KEPT_LETTERS_SINCE in new_versions:
+        for letter in state.dead_letters.values():
+            state._index_dead_letter(letter)
 
 
 def _upgrade_measures(state: QueueState) -> None:

@@ -33,6 +33,8 @@ USED_NAMES = {node.attr for _, node in NODES if isinstance(node, ast.Attribute)}
 # These methods override nothing. A private one needs no entry if the adapter calls it.
 OWN_METHODS = {
     "ConsumingChannel": {
+        "begin_delivery",
+        "cluster",
         "declare_worker",
         "deliver",
         "deliver_broadcast",
@@ -40,6 +42,7 @@ OWN_METHODS = {
         "settle_message",
     },
     "KombuMessage": {"__init__", "is_lost", "requeue_after_error", "settle"},
+    "RequestMixin": {"__init_subclass__"},
     "Transport": {"bell", "on_lost"},
     "WorkerStep": {"concurrency", "is_stop_requested", "tasks_in_pool"},
 }
@@ -174,6 +177,8 @@ def test_a_replaced_method_exists_with_those_parameters(owner, name, ours):
 def test_each_call_of_a_base_class_fits_its_parameters():
     checked = set()
     for cls, method in find_methods():
+        if method.name == "__init_subclass__":  # that of `object` has no signature
+            continue
         for node in ast.walk(method):
             match node:
                 case ast.Call(ast.Attribute(ast.Call(ast.Name("super")), name), args, keywords):

@@ -166,7 +166,11 @@ def put_and_judge(copy, rng, name, names):
     if copy.state._active_version < records.FULL_QUEUES_SINCE:
         fits = False
     options = {"delay": delay, "is_sequel": factor == 2, "expires": rng.choice([None, None, 3])}
-    if fits or fitted_before:
+    letters = copy.state.dead_letters.values()
+    dead_bytes = sum(letter.cost for letter in letters if letter.queue == name == "task/mail")
+    if copy.state._active_version >= records.KEPT_LETTERS_SINCE and dead_bytes >= factor * LIMIT:
+        assert "Revive them" in refusal(copy, body, name, **options)
+    elif fits or fitted_before:
         copy.put(body, name, **options)
     else:
         refusal(copy, body, name, **options)

@@ -65,12 +65,15 @@ def test_a_clean_stop_sends_the_waiting_acks(open_site, pool):
     assert (figures.done, figures.waiting, figures.held) == (10, 0, 0)
 
 
-def test_the_early_ack_of_one_task_does_not_wait(open_site):
+def test_the_begin_of_a_task_without_acks_late_does_not_wait(open_site):
     site = open_site()
     site.module = "celery_late_acks"
-    site.worker("prefork", **SETTINGS)
+    worker = site.worker("prefork", **SETTINGS)
     site.send("work", "late")
     site.wait_for(done=1)
     (site.directory / "hold-early").touch()
     site.send("work_once", "early")
-    site.wait_for(done=2)
+    site.wait_for_active_task()
+    worker.close()
+    end_lease(site)
+    site.wait_for(dead=1)

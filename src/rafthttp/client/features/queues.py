@@ -116,9 +116,15 @@ class ClientConsumer(QueueConsumer):
         *,
         takes_reports: bool = False,
         takes_traces: bool = False,
+        notes_begins: bool = False,
     ) -> None:
         super().__init__(
-            on_delivery, on_lost, ttl, takes_reports=takes_reports, takes_traces=takes_traces
+            on_delivery,
+            on_lost,
+            ttl,
+            takes_reports=takes_reports,
+            takes_traces=takes_traces,
+            notes_begins=notes_begins,
         )
         self._client = client
         self._background = client.internals.get_background()

@@ -3,10 +3,6 @@
     broker_transport = "rafthttp.contrib.celery:Transport"
     broker_url = "rafthttp://127.0.0.1:8100"
     result_backend = "rafthttp://127.0.0.1:8100"
-    task_acks_late = True
-    task_reject_on_worker_lost = True
-
-Without the last two, Celery drops a running task when its process is killed.
 
 kombu has no entry point for transports, so it needs the first setting, or an import of this
 package. A worker loads its transport before it sends `worker_init`, so both have the same effect.

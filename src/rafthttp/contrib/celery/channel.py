@@ -22,6 +22,8 @@ from rafthttp.contrib.celery.replies import is_reply_queue
 from rafthttp.contrib.celery.reply_consumer import ReplyConsumer, release_unread_replies
 from rafthttp.contrib.celery.reply_readers import ReplyReaders
 from rafthttp.contrib.celery.sequels import read_task_id
+from rafthttp.contrib.celery.single_runs import hold_report
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import Disposition
 from rafthttp.raft.errors import RaftError
@@ -88,6 +90,12 @@ class ConsumingChannel(PublishingChannel):
         """This maps a delivery tag to its message, until that is settled."""
         self._tags = map(str, itertools.count(1))
         """This yields a new delivery tag for each message."""
+
+    @property
+    def cluster(self) -> AdapterCluster:
+        """The cluster that has the channel's queues. It serves calls even after `close`."""
+        cluster: AdapterCluster = self._cluster
+        return cluster
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: Any, **_: Any
@@ -187,6 +195,7 @@ class ConsumingChannel(PublishingChannel):
                 on_lost,
                 ttl=self._settings.consumer_ttl,
                 takes_reports=self.worker is not None,
+                notes_begins=self.worker is not None,
             )
         return self._consumer
 
@@ -291,7 +300,8 @@ class ConsumingChannel(PublishingChannel):
         if self.worker is None:
             reader.callback(message)
         elif delivery.is_report:
-            self.worker.take_report(message)
+            if not hold_report(message):
+                self.worker.take_report(message)
         else:
             self._pass_to_worker(reader, message)
         self._declare_slots(is_urgent=delivery.losses > 0)
@@ -360,8 +370,18 @@ class ConsumingChannel(PublishingChannel):
         return None
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
-        """Remove a message from its queue. This does not wait for the cluster."""
-        self.settle_message(delivery_tag, "done")
+        """Remove a message from its queue. This does not wait for the cluster.
+
+        The message of a task that `runs_once` stays until the task ends.
+        """
+        message = self._unacked.get(delivery_tag)
+        if message is not None and not message.runs_once:
+            self.settle_message(delivery_tag, "done")
+
+    def begin_delivery(self, delivery: Delivery) -> bool:
+        """Do as `QueueConsumer.begin`, unless the channel is closed."""
+        consumer = self._consumer
+        return consumer is not None and consumer.begin(delivery)
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """Return a message to its place in the queue, or make it a dead letter.
@@ -387,7 +407,8 @@ class ConsumingChannel(PublishingChannel):
 
         A retry of the last attempt becomes a dead letter. A dead letter whose failure is stored
         needs no report to a worker. A loss during a requested stop is not the task's fault, so the
-        message returns to its queue uncounted.
+        message returns to its queue uncounted. The cluster makes a dead letter of a task that
+        `runs_once`, instead of requeuing it.
 
         A report asks a worker to store that failure. A loss means that the worker ended while the
         task ran. `error` is the reason that a dead letter shows, and a retry waits `pause` seconds.
@@ -409,7 +430,9 @@ class ConsumingChannel(PublishingChannel):
             disposition = "return"
             error = ""
         self._declare_slots(is_urgent=False)
-        if disposition == "done" and message.is_acked_late:
+        if disposition == "done" and message.runs_once:
+            settle = partial(consumer.finish, delivery)
+        elif disposition == "done" and message.is_acked_late:
             settle = partial(consumer.ack_late, delivery.number)
         else:
             settle = partial(consumer.settle, delivery.number, disposition, pause, error)

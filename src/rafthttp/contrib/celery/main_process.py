@@ -149,8 +149,8 @@ class MainProcess:
         if self._results.backlog:
             _log_limit.warn(
                 _log,
-                "the worker stops before it could store some results. With task_acks_late, their"
-                " tasks will run again",
+                "the worker stops before it could store some results. Their tasks become dead"
+                " letters, or run again with task_acks_late",
             )
 
 

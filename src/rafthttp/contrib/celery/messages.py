@@ -25,6 +25,7 @@ class KombuMessage(virtual.Message):
         delivery: the cluster's record of this delivery. A broadcast has None.
         has_begun: whether a worker has begun its task.
         is_acked_late: whether that task has begun, and is acknowledged only after its run.
+        runs_once: whether that task has begun, and the cluster will never deliver it again.
         is_failure_stored: whether its result has failed, so that no worker must store that later.
 
     Raises:
@@ -34,6 +35,7 @@ class KombuMessage(virtual.Message):
     channel: Any
     has_begun = False
     is_acked_late = False
+    runs_once = False
     is_failure_stored = False
 
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:

@@ -4,6 +4,7 @@
 - What Celery sends at a timeout, a failure or a revocation is `continuing` the task. So it takes
   the outbox in an outage, and no full queue refuses it, whichever result back end the task has.
 - A message is settled also where Celery would leave it unacknowledged for ever.
+- A task without `acks_late` keeps its message until it ends (`single_runs`).
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import partial
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final
 
 from billiard.einfo import ExceptionWithTraceback  # type: ignore[attr-defined]
-from celery.exceptions import Reject, TaskRevokedError
+from celery.exceptions import Reject, TaskRevokedError, WorkerLostError
 from celery.signals import task_failure
 from celery.worker import state
 from kombu.exceptions import EncodeError
@@ -26,6 +27,7 @@ from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.messages import KombuMessage, is_fatal
 from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.shortening import shorten_text
+from rafthttp.contrib.celery.single_runs import begin_run, end_run
 from rafthttp.contrib.celery.task_runs import has_abandoned_tasks
 
 if TYPE_CHECKING:  # the next base class is the request class of the task
@@ -48,6 +50,28 @@ class RequestMixin(_Request):  # type: ignore[misc]
     """True if tasks wait in the pool's own queue, as they do in all pools but prefork."""
     _postponed: list[Callable[[], None]] | None = None
     """While `on_failure` runs, acknowledgements and rejections wait in this list."""
+    _has_open_run = False
+    """The cluster knows that the task has begun, and has not been told of its end."""
+    _was_cancelled = False
+    """A cold shutdown has tried to end the task."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Follow `on_success`. Celery's subclass for each task replaces it, without `super`."""
+        super().__init_subclass__(**options)
+        on_success = cls.on_success
+
+        @wraps(on_success)
+        def end_after(self: RequestMixin, failed__retval__runtime: Any, **options: Any) -> Any:
+            failed, _, runtime = failed__retval__runtime
+            try:
+                return on_success(self, failed__retval__runtime, **options)
+            finally:
+                # A failure has ended the run in `on_failure`, unless it is a `SystemExit`. gevent
+                # reports a killed task as a success without a runtime.
+                is_killed = self._was_cancelled and runtime is None
+                self._end_run(is_interrupted=bool(failed) or is_killed)
+
+        cls.on_success = end_after
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         """Tell Celery of a revocation that the cluster has kept. It then discards the task."""
@@ -88,7 +112,16 @@ class RequestMixin(_Request):  # type: ignore[misc]
         if isinstance(self.message, KombuMessage):
             self.message.has_begun = True
             self.message.is_acked_late = bool(self.task.acks_late)
+            if not (self.task.acks_late or self.acknowledged):
+                begin_run(self.message)
+                self._has_open_run = self.message.runs_once
         super().on_accepted(pid, time_accepted)
+
+    def _end_run(self, *, is_interrupted: bool) -> None:
+        """End the message of a task without `acks_late`, unless that was done."""
+        if self._has_open_run:
+            self._has_open_run = False
+            end_run(self.message, is_interrupted=is_interrupted)
 
     def _drop_if_lost(self) -> bool:
         """Forget the task if the cluster has requeued its message, and return whether it has."""
@@ -105,13 +138,23 @@ class RequestMixin(_Request):  # type: ignore[misc]
         """End the task, and store its revocation."""
         with continuing(self):
             super().terminate(*args, **kwargs)
+        self._end_run(is_interrupted=False)
+
+    def cancel(self, *args: Any, **kwargs: Any) -> None:
+        """End the task in a cold shutdown. It may still finish first."""
+        self._was_cancelled = True
+        super().cancel(*args, **kwargs)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         """Store the failure after a hard time limit, and requeue an unacknowledged task."""
+        is_stored = False
         try:
             with continuing(self):
                 super().on_timeout(soft, timeout)
+            is_stored = not state.should_terminate  # Celery stores nothing in a cold shutdown
         finally:
+            if not soft:
+                self._end_run(is_interrupted=not is_stored)
             if self._pool_has_queue and not soft:  # gevent's pool of Celery 5.5 would keep the task
                 self.reject(requeue=True)
 
@@ -122,7 +165,7 @@ class RequestMixin(_Request):  # type: ignore[misc]
         (no `return_ok`) is not stored.
         """
         if has_abandoned_tasks() and not options.get("return_ok"):
-            state.task_ready(self)  # the stop returns the message to its queue
+            state.task_ready(self)  # the stop returns the message, or makes it a dead letter
             return
         postponed: list[Callable[[], None]] = []
         self._postponed = postponed
@@ -168,10 +211,21 @@ class RequestMixin(_Request):  # type: ignore[misc]
             super().on_failure(exc_info, *args, **options)
         except BaseException as escaped:
             _settle_after_error(message, escaped)
+            self._end_run(is_interrupted=True)
             raise
         finally:
             _FAILING.reset(token)
         _store_omitted_failure(self, error)
+        self._end_run(is_interrupted=not options.get("return_ok") and self._was_interrupted(error))
+
+    def _was_interrupted(self, error: BaseException) -> bool:
+        """Return whether an error of the pool has cut the task short, after Celery has handled it.
+
+        Celery stores no failure for a lost process if the task had succeeded, or is retried.
+        """
+        if self.message.is_failure_stored:
+            return isinstance(error, WorkerLostError | SystemExit | KeyboardInterrupt)
+        return self._was_cancelled or bool(state.should_terminate)
 
     def send_event(self, type: str, **fields: Any) -> None:  # noqa: A002 - Celery's name
         """Shorten long texts. Celery would keep an event that is too large for ever."""

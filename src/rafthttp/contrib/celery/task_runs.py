@@ -1,7 +1,7 @@
 """Let each task that a worker runs wait out an outage or a pause, until that worker must stop.
 
 A warm shutdown waits for the running tasks, so without a quorum they must give up at some time.
-Such a task neither fails nor is acknowledged, and the cluster hands it out again.
+Such a task is not acknowledged. It runs again with `acks_late`, and is otherwise a dead letter.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 _STOP_SECONDS: Final = 5.0
 """During a stop, a task with `acks_late` keeps trying this long after its first failed call."""
 _ACKNOWLEDGED_STOP_SECONDS: Final = 300.0
-"""During a stop, an acknowledged task keeps trying this long, as no other worker would run it."""
+"""During a stop, any other task keeps trying this long, as no other worker would run it."""
 
 _RUN: Final = ContextVar[ExitStack | None]("rafthttp_run", default=None)
 """This holds the contexts that last from a task's `task_prerun` to its `task_postrun`."""
@@ -150,7 +150,7 @@ class _StopLimit:
         if now < self._deadline:
             return False
         worker.set(Flag.HAS_ABANDONED_TASKS)
-        fate = "will run again" if self._acks_late else "may stay unfinished; set task_acks_late"
+        fate = "will run again" if self._acks_late else "stays unfinished"
         _log.error(
             "the worker stops in an outage or a pause, so the task %r %s", self._task_id, fate
         )

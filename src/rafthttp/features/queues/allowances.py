@@ -60,6 +60,11 @@ class Usage(NamedTuple):
         return self.bytes_of(is_delayed=is_delayed) >= NEARLY_FULL * self.limit
 
 
+def are_letters_nearly_full(kept_bytes: int, limit: int) -> bool:
+    """Return whether operators should be warned of the dead letters that no limit deletes."""
+    return kept_bytes >= NEARLY_FULL * limit
+
+
 class Allowances(Dispatcher):
     """Checks new messages against the limits. In each method, the name None means all queues."""
 
@@ -150,13 +155,13 @@ class Allowances(Dispatcher):
                     f"Revoked messages take {usage.revoked_bytes:,} bytes. Start consumers, which"
                     f" discard them, or {_RAISE_LIMIT}"
                 )
-            raise _build_refusal(name, cause, advice)
+            raise build_refusal(name, cause, advice)
         if queue is None:
             if not self._may_add_queue(is_reply=is_reply):
                 cause = f"there are {records.QUEUES_MAX:,} others"
-                raise _build_refusal(name, cause, "Purge unused queues")
+                raise build_refusal(name, cause, "Purge unused queues")
         elif 0 < length_max <= len(queue.waiting) + len(queue.delayed):
-            raise _build_refusal(name, f"it has {length_max:,} messages", "Start consumers")
+            raise build_refusal(name, f"it has {length_max:,} messages", "Start consumers")
 
     def _is_far_from_full(self, queue: Queue, size_bytes: int) -> bool:
         """Return whether more bytes fit even if all kinds of messages count against one limit."""
@@ -194,5 +199,6 @@ def _choose_remedy(queue: Queue, *, is_delayed: bool) -> str:
     return "Start more consumers" if queue.consumers else "Start consumers"
 
 
-def _build_refusal(name: str, cause: str, advice: str) -> QueueFullError:
+def build_refusal(name: str, cause: str, advice: str) -> QueueFullError:
+    """Return the error for a message that the queue `name` refuses."""
     return QueueFullError(f"nothing was added to the queue {one_line(name)}: {cause}. {advice}")

@@ -1,5 +1,6 @@
-// Due messages and delayed ones may each take `size_bytes_max`.
-function queueFullness({ size_bytes, delayed_bytes = 0, size_bytes_max }) {
+// Due messages, delayed ones and kept dead letters may each take `size_bytes_max`.
+function queueFullness({ size_bytes, delayed_bytes = 0, kept_bytes = 0, size_bytes_max }) {
+  if (kept_bytes >= 0.8 * size_bytes_max) return "nearly full of dead letters";
   if (size_bytes - delayed_bytes >= 0.8 * size_bytes_max) return "nearly full";
   return delayed_bytes >= 0.8 * size_bytes_max && "nearly full of delayed messages";
 }

@@ -1,18 +1,21 @@
-"""`Settler`: what becomes of a message when its delivery ends, and the dead letters."""
+"""`Settler`: what becomes of a message when its delivery ends."""
 
 from __future__ import annotations
 
 from typing import Final
+from zlib import crc32
 
-from rafthttp.features.queues import records, refusals, suspects
-from rafthttp.features.queues.operations import Settlement
+from rafthttp.features.queues import refusals, suspects
+from rafthttp.features.queues.dead_letters import DeadLetters
+from rafthttp.features.queues.operations import Finish, Settlement
 from rafthttp.features.queues.records import LANE_BY_LOSSES, USUAL, Consumer, Message, Queue
-from rafthttp.features.queues.revocations import Revocations
 
 _FAILED_ATTEMPTS: Final = frozenset({"retry", "dead", "reported", "timeout", "last timeout"})
+_FINAL_EVENTS: Final = frozenset({"done", "dead", "reported"})
+_INTERRUPTED: Final = "its worker has ended or was cut off while it ran"
 
 
-class Settler(Revocations):
+class Settler(DeadLetters):
     """Acks, requeues or dead-letters held messages. The caller then dispatches their queues."""
 
     def _settle_delivery(self, owner: str, settlement: Settlement) -> str:
@@ -26,6 +29,11 @@ class Settler(Revocations):
         message = consumer.held[delivery]
         queue = self.message_queues[message.queue]
         consumer.suspects.pop(delivery, None)
+        has_finished = consumer.begun.pop(delivery, None)
+        if has_finished is not None and settlement.event not in _FINAL_EVENTS:
+            self._remove_delivery(queue, consumer, delivery)
+            self._end_begun_task(queue, message, settlement.error, has_finished=has_finished)
+            return message.queue
         if delivery in consumer.timeouts:
             self._remove_delivery(queue, consumer, delivery)
             self._end_timeout(queue, message, consumer.timeouts.pop(delivery))
@@ -133,6 +141,9 @@ class Settler(Revocations):
         for delivery, message in held.items():
             queue = self.message_queues[message.queue]
             self._count_end_of_delivery(queue, consumer, delivery, message)
+            if delivery in consumer.begun:
+                self._end_begun_task(queue, message, "", has_finished=consumer.begun[delivery])
+                continue
             if delivery in consumer.timeouts:
                 self._end_timeout(queue, message, consumer.timeouts[delivery])
                 continue
@@ -144,80 +155,33 @@ class Settler(Revocations):
                 self._count_loss(consumer, queue, message)
         return [message.queue for message in held.values()]
 
-    def _add_dead_letter(
-        self, queue: Queue, message: Message, *, is_reported: bool = False
+    def _end_begun_task(
+        self, queue: Queue, message: Message, error: str, *, has_finished: bool
     ) -> None:
-        """Make a message a dead letter. With `is_reported`, its failure is stored already.
+        """End a message whose task has begun, and whose consumer will not acknowledge it."""
+        if has_finished:
+            queue.done += 1
+            self._discard_message(queue, message)
+        else:
+            queue.failures += 1
+            message.attempts += 1
+            message.error = error or _INTERRUPTED
+            self._add_dead_letter(queue, message)
 
-        Otherwise, if the queue's consumers take reports, a copy is queued by which a worker marks
-        the task's result as failed. Such a report is itself only dropped.
-        """
-        self._discard_keeping_id(queue, message)
-        if message.is_report:  # its dead letter exists already
+    def _finish_begun_task(self, finish: Finish) -> None:
+        """Remove the dead letter of a task that has ended after all, or see that it gets none."""
+        consumer = self.consumers.get(finish.consumer)
+        if consumer is not None and finish.delivery in consumer.begun:
+            consumer.begun[finish.delivery] = True
             return
-        if queue.has_reports and not is_reported:
-            self._add_report(message)
-        message.since_ms = self.entry._time_ns // 10**6
-        self.dead_letters[message.number] = message
-        self.dead_bytes += message.cost
-        queue.dead += 1
-        queue.dead_bytes += message.cost
-        self._evict_dead_letters(message.queue)
-
-    def _evict_dead_letters(self, grown_name: str) -> None:
-        """While dead letters exceed their limits, drop the oldest of the queue with the most.
-
-        The queue `grown_name` has just got one. If it takes half of the room, no search is needed.
-        """
-        queues = self.message_queues
-        grown_queue = queues[grown_name]
-        while len(self.dead_letters) > 1 and (
-            len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
-        ):
-            name = grown_name
-            if grown_queue.dead_share < 1 / 2:
-                name = max(queues, key=lambda candidate: queues[candidate].dead_share)
-            oldest = next(letter for letter in self.dead_letters.values() if letter.queue == name)
-            self._free_revocation_id(self._pop_dead_letter(oldest.number))
-            queues[name].expired += 1
-            self._delete_queue_if_unused(name)
-
-    def _pop_dead_letter(self, number: int) -> Message:
-        message = self.dead_letters.pop(number)
-        self.dead_bytes -= message.cost
-        queue = self.message_queues[message.queue]
-        queue.dead -= 1
-        queue.dead_bytes -= message.cost
-        return message
-
-    def _add_report(self, dead_letter: Message) -> None:
-        """Queue a copy of a dead letter for a worker that fails its result. No limit counts."""
-        self.last_message += 1
-        # A caller should not wait for the backlog. But refused messages may end by the thousand.
-        priority = dead_letter.priority if dead_letter.refused_ns else records.PRIORITY_MAX
-        report = Message(
-            self.last_message,
-            dead_letter.queue,
-            dead_letter.body,
-            priority,
-            error=dead_letter.error,
-            measure=dead_letter.measure,
-            label=records.REPORT_LABEL,
-            dead_letter=dead_letter.number,
-        )
-        self._add_message(report, self.clock_ns)
-
-    def _withdraw_reports(self, queue: Queue, revived: set[int]) -> None:
-        """Drop the reports that no worker has yet, so that no error callback meets the new run.
-
-        A report is a queued copy of a dead letter, by which a worker marks the task's result as
-        failed. `revived` has the numbers of the dead letters that run again.
-        """
-        for messages in (queue.waiting, queue.delayed):
-            reports = [message for message in messages.values() if message.dead_letter in revived]
-            for report in reports:
-                self._take_message(queue, report.number)
-                self._discard_message(queue, report)
+        letter = self.dead_letters.get(finish.message)
+        if letter is None or letter.measure is not None or crc32(letter.body) != finish.checksum:
+            return
+        queue = self.message_queues[letter.queue]
+        queue.done += 1
+        self._withdraw_reports(queue, {letter.number})
+        self._free_revocation_id(self._pop_dead_letter(letter.number))
+        self._dispatch_queues([letter.queue])
 
 
 def _count_failure(queue: Queue, message: Message, settlement: Settlement) -> None:

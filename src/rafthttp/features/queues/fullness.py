@@ -1,6 +1,6 @@
 """`FullnessWatch`: warns that a queue, or all queues together, will soon refuse new messages.
 
-It also warns when replies are dropped for lack of room.
+It also warns when kept dead letters fill their room, and when replies are dropped for lack of room.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 from rafthttp.features.queues import records
-from rafthttp.features.queues.allowances import NEARLY_FULL, Allowances
+from rafthttp.features.queues.allowances import NEARLY_FULL, Allowances, are_letters_nearly_full
 from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -43,7 +43,26 @@ class FullnessWatch:
             has_room = name is None or self._total_limit.allow()
             if has_room and self._allowance_limit.allow((name, is_delayed)):
                 self._warn(state, name, is_delayed=is_delayed)
+        for name in self._letters_limit.select_due(_find_full_of_letters(state)):
+            has_room = name is None or self._total_limit.allow()
+            if has_room and self._letters_limit.allow(name):
+                self._warn_of_letters(state, name)
         self._warn_of_dropped_replies(state)
+
+    def _warn_of_letters(self, state: QueueState, name: str | None) -> None:
+        size_bytes = state.kept_bytes if name is None else state.kept_bytes_of(name)
+        limit = state.usage_of(name).limit
+        _log.warning(
+            "%s: the dead letters of %s take %s bytes. At %s bytes, a queue that has some refuses"
+            " new tasks. Revive or purge them",
+            self._node_id,
+            "all tasks together" if name is None else f"the queue {name!r}",
+            f"{size_bytes:,}",
+            f"{limit:,}",
+            extra=event(
+                "dead_letters_nearly_full", queue=name, size_bytes=size_bytes, size_bytes_max=limit
+            ),
+        )
 
     def _warn_of_dropped_replies(self, state: QueueState) -> None:
         drop = state.last_dropped_reply
@@ -65,6 +84,7 @@ class FullnessWatch:
 
     def _reset_limits(self) -> None:
         self._allowance_limit = LogLimit(REMINDER_SECONDS)
+        self._letters_limit = LogLimit(REMINDER_SECONDS)
         self._total_limit = LogLimit(REMINDER_SECONDS, lines_max=_LINES_MAX)
 
     def _warn(self, state: Allowances, name: str | None, *, is_delayed: bool) -> None:
@@ -83,6 +103,16 @@ class FullnessWatch:
                 size_bytes_max=usage.limit,
             ),
         )
+
+
+def _find_full_of_letters(state: QueueState) -> Iterator[str | None]:
+    if not state.kept_bytes:
+        return
+    if are_letters_nearly_full(state.kept_bytes, state.queued_bytes_limit):
+        yield None
+    for name in state.message_queues:
+        if are_letters_nearly_full(state.kept_bytes_of(name), state.usage_of(name).limit):
+            yield name
 
 
 def _find_nearly_full(state: Allowances) -> Iterator[_Allowance]:

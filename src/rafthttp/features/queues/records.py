@@ -25,6 +25,10 @@ BUSY_QUEUES_SINCE: Final = 15
 """The version in which neither revoked messages nor replies take the room of live messages."""
 TRACES_SINCE: Final = 16
 """The version that has `operations.PutTraced` and `Message.trace`."""
+BEGUN_TASKS_SINCE: Final = 19
+"""The version that has `operations.UpdateWithBegins` and `operations.Finish`."""
+KEPT_LETTERS_SINCE: Final = 19
+"""The version in which no limit deletes the dead letter of a `@node.task` (`dead_letters`)."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024
@@ -51,8 +55,8 @@ MESSAGE_COST_BYTES: Final = 400
 
 DEAD_MAX: Final = 10_000
 DEAD_BYTES_MAX: Final = 32 << 20
-"""These limit all dead letters together. Beyond either, the queue with the most drops its
-oldest."""
+"""These limit all dead letters together that are not kept. Beyond either, the queue with the most
+drops its oldest."""
 
 LANES: Final = range(3)
 USUAL, SUSPECT, ALONE = LANES
@@ -267,6 +271,7 @@ class Queue:
     suspected_ns=ENDINGS_SINCE,
     timeouts=ENDINGS_SINCE,
     revoked=BUSY_QUEUES_SINCE,
+    begun=BEGUN_TASKS_SINCE,
 )
 @dataclass(slots=True)
 class Consumer:
@@ -291,6 +296,8 @@ class Consumer:
         timeouts: This maps each delivery that has timed out to the pause before the next attempt,
             or to None if it was the last attempt.
         revoked: These deliveries came from `Queue.revoked`, and do not count towards `limit`.
+        begun: The tasks of these deliveries have begun, and must not be delivered again. They do
+            not count towards `limit` either. The value says whether a `Finish` has come.
     """
 
     fence: int
@@ -310,10 +317,11 @@ class Consumer:
     suspected_ns: int = 0
     timeouts: dict[int, int | None] = field(default_factory=dict)
     revoked: list[int] = field(default_factory=list)
+    begun: dict[int, bool] = field(default_factory=dict)
 
     @property
     def held_live(self) -> int:
-        """How many held messages count towards `limit`, and need a slot."""
+        """How many held messages need a slot."""
         return len(self.held) - len(self.revoked)
 
     @property
@@ -324,7 +332,7 @@ class Consumer:
     @property
     def has_room(self) -> bool:
         """Whether the consumer may get another message."""
-        return self.held_live < self.limit and self.lane != ALONE
+        return self.held_live < min(self.limit + len(self.begun), HELD_MAX) and self.lane != ALONE
 
 
 class Figures(Struct, frozen=True):
@@ -338,6 +346,7 @@ class Figures(Struct, frozen=True):
         delayed_bytes: This part of `size_bytes` counts against the allowance of delayed messages.
         revoked_bytes: Revoked messages cost this much, beside `size_bytes`.
         reply_bytes: Replies cost this much, beside `size_bytes`.
+        kept_bytes: Dead letters that no limit deletes cost this much, beside `size_bytes`.
     """
 
     name: str
@@ -355,6 +364,7 @@ class Figures(Struct, frozen=True):
     delayed_bytes: int = 0
     revoked_bytes: int = 0
     reply_bytes: int = 0
+    kept_bytes: int = 0
 
 
 class Peeked(Struct, frozen=True):

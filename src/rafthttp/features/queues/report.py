@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from rafthttp.features.feature import Family, shortened
-from rafthttp.features.queues.allowances import Usage
+from rafthttp.features.queues.allowances import Usage, are_letters_nearly_full
 from rafthttp.features.queues.records import Figures
 from rafthttp.features.queues.state import QueueState
 
@@ -22,7 +22,7 @@ LISTED_MAX: Final = 50
 which fits beside the jobs and the cache."""
 
 MEASURED_MAX: Final = 200
-"""How many queues have metrics of their own. Each name makes 12 series for Prometheus."""
+"""How many queues have metrics of their own. Each name makes 13 series for Prometheus."""
 
 
 class QueueSummary(Struct, frozen=True, omit_defaults=True):
@@ -41,6 +41,7 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
         revoked_bytes: Revoked messages cost this much, beside `size_bytes`.
         reply_bytes: Replies cost this much, beside `size_bytes`.
         is_deploying: There is a pause or a drain, so a queue without a consumer is no trouble.
+        kept_bytes: Dead letters that no limit deletes cost this much, beside `size_bytes`.
     """
 
     total: int
@@ -54,6 +55,7 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
     revoked_bytes: int = 0
     reply_bytes: int = 0
     is_deploying: bool = False
+    kept_bytes: int = 0
 
 
 def summarize_queues(
@@ -74,6 +76,7 @@ def summarize_queues(
         state.revoked_bytes,
         state.reply_bytes,
         is_deploying=state.is_deploying(),
+        kept_bytes=state.kept_bytes,
     )
 
 
@@ -84,7 +87,11 @@ def _is_unserved(queue: Figures) -> bool:
 def _rank_by_urgency(queue: Figures) -> tuple[bool, bool, bool, float, str]:
     """Sort nearly full queues first, then unserved ones, those with dead letters, and by age."""
     usage = Usage(queue.size_bytes, queue.delayed_bytes, queue.size_bytes_max)
-    has_room = not (usage.is_nearly_full(is_delayed=False) or usage.is_nearly_full(is_delayed=True))
+    has_room = not (
+        usage.is_nearly_full(is_delayed=False)
+        or usage.is_nearly_full(is_delayed=True)
+        or are_letters_nearly_full(queue.kept_bytes, queue.size_bytes_max)
+    )
     return has_room, not _is_unserved(queue), not queue.dead, -(queue.oldest_age or 0), queue.name
 
 
@@ -97,6 +104,7 @@ def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
         ("queues_delayed_bytes", "The delayed part of all queues.", summary.delayed_bytes),
         ("queues_revoked_bytes", "Revoked messages, beside the size.", summary.revoked_bytes),
         ("queues_reply_bytes", "Replies, beside the size.", summary.reply_bytes),
+        ("queues_kept_bytes", "Dead letters that no limit deletes.", summary.kept_bytes),
         ("queues_limit_bytes", "The limit for all queues together.", summary.size_bytes_max),
     ):
         yield Family(name, text, [[total]])
@@ -109,6 +117,7 @@ def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
         ("oldest_age_seconds", "The age of the oldest waiting message.", "oldest_age", False),
         ("size_bytes", "What the messages count towards the limit.", "size_bytes", False),
         ("delayed_bytes", "The delayed part of the size.", "delayed_bytes", False),
+        ("kept_bytes", "Dead letters that no limit deletes.", "kept_bytes", False),
         ("limit_bytes", "The limit for due messages, and for delayed.", "size_bytes_max", False),
         ("done", "Messages that consumers have finished.", "done", True),
         ("failures", "Attempts that failed.", "failures", True),

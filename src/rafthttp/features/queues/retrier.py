@@ -65,14 +65,20 @@ class Retrier:
             await asyncio.sleep(started_at + _POLL_SECONDS - read_clock())
         return result
 
-    async def ask(self, call: QueueCall[_T]) -> _T:
-        """Retry a call with growing pauses until it succeeds, and return its result."""
+    async def ask(self, call: QueueCall[_T], *, waits_for_version: bool = True) -> _T:
+        """Retry a call with growing pauses until it succeeds, and return its result.
+
+        Raises:
+            VersionError: Not all members know the call, and `waits_for_version` is false.
+        """
         started_at = read_clock()
         failures = 0
         while True:
             try:
                 result: _T = await self._ask_once(call)
             except (RaftError, CommandError) as error:
+                if isinstance(error, VersionError) and not waits_for_version:
+                    raise
                 self._last_error = error
                 if read_clock() >= started_at + _QUIET_SECONDS and self._log_limit.allow():
                     _log.warning(

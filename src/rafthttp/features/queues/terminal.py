@@ -3,10 +3,11 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from rafthttp.features.queues.allowances import Usage
+from rafthttp.features.queues.allowances import Usage, are_letters_nearly_full
 from rafthttp.features.text import duration_text, size_text, table
 
 _COUNTS: Final = ("waiting", "delayed", "held", "consumers", "done", "failures", "dead")
+_FULL_OF_LETTERS: Final = "nearly full of dead letters"
 
 
 def describe(queues: dict[str, Any]) -> Iterator[str]:
@@ -36,7 +37,7 @@ def _format_row(figures: dict[str, Any], *, is_deploying: bool) -> list[object]:
         troubles.append(warning)
     if figures["waiting"] and not figures["consumers"] and not is_deploying:
         troubles.append("no consumer")
-    if figures["dead"]:
+    if figures["dead"] and warning != _FULL_OF_LETTERS:
         troubles.append("dead letters")
     trouble_text = "; ".join(troubles) if troubles else None
     age = None if figures["oldest_age"] is None else duration_text(figures["oldest_age"])
@@ -50,6 +51,8 @@ def _read_usage(figures: dict[str, Any]) -> Usage:
 
 def _describe_fullness(figures: dict[str, Any]) -> str | None:
     usage = _read_usage(figures)
+    if are_letters_nearly_full(figures.get("kept_bytes", 0), usage.limit):
+        return _FULL_OF_LETTERS
     if usage.is_nearly_full(is_delayed=False):
         return "nearly full"
     return "nearly full of delayed messages" if usage.is_nearly_full(is_delayed=True) else None
@@ -62,7 +65,11 @@ def _format_size(figures: dict[str, Any]) -> str:
     parts = [f"{due} of {limit}"]
     if usage.delayed_bytes:
         parts = [f"{due} due, {size_text(usage.delayed_bytes)} delayed, of {limit} each"]
-    for field, kind in (("revoked_bytes", "revoked"), ("reply_bytes", "of replies")):
+    for field, kind in (
+        ("revoked_bytes", "revoked"),
+        ("reply_bytes", "of replies"),
+        ("kept_bytes", "dead"),
+    ):
         if figures.get(field):
             parts.append(f"{size_text(figures[field])} {kind}")
     return "; ".join(parts)

@@ -19,7 +19,7 @@ WORKER_TTL = settings._BROKER_DEFAULTS["consumer_ttl"]
     ("page", "words", "value"),
     [
         ("tutorial/application", "503 after at most {:g} seconds", NODE_TIMEOUT),
-        ("tutorial/celery", "get them after about {:g} seconds", WORKER_TTL),
+        ("tutorial/celery", "notices after about {:g} seconds", WORKER_TTL),
         ("explanation/guarantees", "waits up to {:g} seconds", client._TIMEOUT_SECONDS),
         ("explanation/guarantees", "for up to {:g} hours", table.KEY_TTL_NS / HOUR_NS),
         ("explanation/guarantees", "over {:g} KiB", answers.ANSWER_SIZE_BYTES_MAX / 1024),

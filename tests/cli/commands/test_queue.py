@@ -244,3 +244,17 @@ async def test_a_listed_name_means_its_queue_unless_another_has_exactly_that_nam
         assert all(repr(name) in line for name in names[-2:])
         queues = map(json.loads, await operator.run("queue", "list", "--json"))
         assert {queue["name"] for queue in queues if queue["waiting"]} == {"b\n", *names[-2:]}
+
+
+@pytest.mark.slow
+async def test_very_many_dead_letters_are_revived_in_parts(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("rafthttp.cli.commands.queue.DEAD_MAX", 2)
+    monkeypatch.setattr("rafthttp.cli.commands.queue.LISTED_MAX", 2)
+    async with operating(tmp_path, capsys) as (operator, _):
+        for _ in range(5):
+            await operator.node._ask(calls.put("task/mail", b""))
+        await operator.kill("task/mail", 5, "")
+        lines = await operator.run("queue", "revive", "task/mail")
+        assert lines == ["Revived dead letters of task/mail: 5"]
+        messages = await operator.node._ask(calls.peek("task/mail"))
+        assert [message.state for message in messages] == ["waiting"] * 5

@@ -91,6 +91,7 @@ class Step:
         alias: which of the two caches gets the call.
         lock: if not None, the call goes to the result of this call of `lock`, counted from 0.
         is_on_other_thread: whether a second thread calls the lock.
+        tenant: for whom the call is made, if the site has tenants.
     """
 
     method: str
@@ -99,6 +100,7 @@ class Step:
     alias: str = "default"
     lock: int | None = None
     is_on_other_thread: bool = False
+    tenant: str = ""
 
     @property
     def blocking_method(self) -> str:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import inspect
 import math
+import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -31,6 +33,7 @@ from harness.like_redis.django_differences import (
     Stored,
     translate_step,
 )
+from harness.like_redis.django_tenancy import TENANTS, Tenancy, draw_tenancy
 from harness.queues.paused_cluster import cluster_state_of
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Node
@@ -58,7 +61,10 @@ class DifferenceError(AssertionError):
 class _Side:
     """The two aliases of one back end, and the locks that a sequence has created."""
 
-    def __init__(self, caches: dict[str, Any], caches_for_locks: dict[str, Any]) -> None:
+    def __init__(
+        self, caches: dict[str, Any], caches_for_locks: dict[str, Any], tenancy: Tenancy
+    ) -> None:
+        self._tenancy = tenancy
         self.caches = caches
         self.locks: list[Any] = []
         self._caches_for_locks = caches_for_locks
@@ -66,6 +72,7 @@ class _Side:
 
     def call(self, step: Step) -> Any:
         """Make a call, and return its result or the class of its error."""
+        self._tenancy.enter(step.tenant)
         values = list(step.arguments.values())[: step.positional_count]
         keywords = dict(list(step.arguments.items())[step.positional_count :])
         call = partial(self._find_method(step), *values, **keywords)
@@ -98,6 +105,7 @@ class _Side:
         found: dict[Slot, Stored | None] = dict.fromkeys(slots)
         for slot in found:
             cache = self.caches[slot.alias]
+            self._tenancy.enter(slot.tenant)
             try:
                 value = cache.get(slot.key, _MISSING, slot.version)
             except Exception as error:  # django-redis cannot unpickle the token of a lock
@@ -110,6 +118,7 @@ class _Side:
     def write(self, slot: Slot, stored: Stored | None) -> None:
         """Let a slot hold a value, or none."""
         cache = self.caches[slot.alias]
+        self._tenancy.enter(slot.tenant)
         if stored is None:
             cache.delete(slot.key, slot.version)
         else:
@@ -153,7 +162,7 @@ def _list_named_slots(step: Step, default_version: int) -> list[Slot]:
     versions = [version]
     if sign := {"incr_version": 1, "decr_version": -1}.get(step.blocking_method):
         versions.append(version + sign * arguments.get("delta", 1))
-    return [Slot(step.alias, key, version) for key in keys for version in versions]
+    return [Slot(step.alias, key, version, step.tenant) for key in keys for version in versions]
 
 
 def _read_lock_seconds(member: Node[Any], name: str) -> float:
@@ -254,6 +263,18 @@ class _Comparison:
         return math.isclose(expected, found, abs_tol=tolerance)
 
 
+def _assign_tenants(steps: list[Step], tenancy: Tenancy, seed: int) -> list[Step]:
+    if tenancy.way == "none":
+        return steps
+    generator = random.Random(seed)  # noqa: S311 - no secret
+    tenants = generator.choices(TENANTS, [2, 1], k=len(steps))
+    return [
+        replace(step, tenant=tenant)
+        for step, tenant in zip(steps, tenants, strict=True)
+        if tenancy.can_compare(step)
+    ]
+
+
 def compare(
     seed: int,
     redis_url: str,
@@ -267,28 +288,31 @@ def compare(
     """Raise `DifferenceError` if the calls of a seed differ by more than these rows of the table.
 
     Args:
-        seed: for the settings and the calls.
+        seed: for the settings, the tenancy and the calls.
         redis_url: without a database number.
         member: the one that a back end without a `LOCATION` finds.
         rows: some of `read_rows`.
         steps: replace the drawn calls.
-        backend: ours, or a subclass with a planted bug.
+        backend: ours, or a subclass with a planted bug. That gets no tenants or further overrides.
         patience_seconds: how long the member may lag behind a call of a lock.
     """
     settings, options = draw_settings(seed)
+    tenancy = draw_tenancy(seed) if backend is Cache else Tenancy()
+    their_settings = tenancy.configure_redis(settings)
+    our_settings = {**tenancy.configure_ours(settings), "OPTIONS": options}
     lock_database = 1 if LOCKS_ARE_NO_KEYS in rows else 0
     with ExitStack() as stack:
-        their_caches = _create_aliases(RedisCache, f"{redis_url}/0", settings)
-        their_locks = _create_aliases(RedisCache, f"{redis_url}/{lock_database}", settings)
+        their_caches = _create_aliases(RedisCache, f"{redis_url}/0", their_settings)
+        their_locks = _create_aliases(RedisCache, f"{redis_url}/{lock_database}", their_settings)
         for caches in (their_caches, their_locks):
             stack.callback(caches["default"].client.get_client().connection_pool.disconnect)
-        our_caches = _create_aliases(backend, "", {**settings, "OPTIONS": options})
-        theirs = stack.enter_context(closing(_Side(their_caches, their_locks)))
-        ours = stack.enter_context(closing(_Side(our_caches, our_caches)))
+        our_caches = _create_aliases(tenancy.create_class(backend, settings), "", our_settings)
+        theirs = stack.enter_context(closing(_Side(their_caches, their_locks, tenancy)))
+        ours = stack.enter_context(closing(_Side(our_caches, our_caches, tenancy)))
         comparison = _Comparison(theirs, ours, settings, rows)
-        history = [f"seed {seed}: {settings}, {options}"]
+        history = [f"seed {seed}: {settings}, {options}, {tenancy}"]
         try:
-            for step in steps or draw_steps(seed):
+            for step in _assign_tenants(steps or draw_steps(seed), tenancy, seed):
                 history.append(repr(step).replace(repr(LONG_KEY), "LONG_KEY"))
                 comparison.check_step(step)
                 if step.lock is not None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +30,7 @@ class Slot(NamedTuple):
     alias: str
     key: Any
     version: int
+    tenant: str
 
 
 class Stored(NamedTuple):
@@ -89,9 +90,7 @@ def translate_step(step: Step, rows: set[str]) -> Step:
         timeout, timedelta
     ):
         arguments["timeout"] = timeout.total_seconds()
-    return Step(
-        method, arguments, step.positional_count, step.alias, step.lock, step.is_on_other_thread
-    )
+    return replace(step, method=method, arguments=arguments)
 
 
 def _clear_spares_other_aliases(effect: Effect) -> None:

@@ -11,7 +11,7 @@ from flask import Flask
 from rafthttp import Client, ConfigError, EntryTooLargeError, Node
 from rafthttp.contrib import clients
 from rafthttp.contrib.cachelib import Cache
-from rafthttp.contrib.signing import Signer
+from rafthttp.contrib.signing import Signer, hashed
 
 
 @pytest.fixture
@@ -42,8 +42,8 @@ def test_a_value_of_another_secret_or_key_is_not_unpickled(raw):
     Cache("first").set("a", "value")
     raw.set("b", raw.get("a"))
     assert (Cache("second").get("a"), Cache("first").get("b")) == (None, None)
-    assert [Cache("second").add("a", one) for one in ("new", "newer")] == [True, False]
-    assert Cache("second").get("a") == "new"
+    assert not Cache("second").add("a", "new")  # it may be the mutex of a host with a newer key
+    assert Cache("first").get("a") == "value"
     with pytest.raises(ConfigError, match="secret_key"):
         Cache(None)
 
@@ -55,6 +55,18 @@ def test_a_prefix_keeps_keys_apart_also_in_clear(raw):
     assert (first.get("k"), second.get("k")) == (1, 2)
     assert first.clear()
     assert raw.get_many(["a*k", "abk"]) == {"abk": 2}
+
+
+@pytest.mark.parametrize("start", ["", "p" * 1000, "\ud800", "sha256:"], ids=range(4))
+def test_clear_removes_the_hashed_keys_of_its_own_prefix_only(raw, start):
+    keys = ["short", "k" * 2000, "\ud800", hashed(f"{start}a*{'k' * 2000}")]
+    values = {key: number for number, key in enumerate(keys)}
+    first, second = (Cache("secret", key_prefix=start + end) for end in ("a*", "ab"))
+    for cache in (first, second):
+        cache.set_many(values)
+    assert first.get_dict(*keys) == values
+    first.clear()
+    assert (first.get_dict(*keys), second.get_dict(*keys)) == (dict.fromkeys(keys), values)
 
 
 def test_a_serializer_replaces_pickle(raw):

@@ -25,7 +25,7 @@ from fastapi import FastAPI
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.suite.sizes import small_and_full
 from rafthttp import ConfigError, EntryTooLargeError, Node, TimedOutError
-from rafthttp.contrib.django import Cache, backend, plans
+from rafthttp.contrib.django import Cache, backend, plans, settings_checks
 from rafthttp.features.cache.operations import Get
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 
@@ -340,7 +340,7 @@ async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_an_untrusted_value_is_missing_and_one_caller_replaces_it(caplog):
+async def test_an_untrusted_value_is_missing_but_only_get_or_set_replaces_it(caplog):
     async with lone_node() as node:
         cache, raw = cache_of(node), node.cache.namespace("django/other")
         await cache.aset("trap", Trap())
@@ -356,9 +356,10 @@ async def test_an_untrusted_value_is_missing_and_one_caller_replaces_it(caplog):
             assert not await cache.atouch("k")
             with pytest.raises(ValueError, match="not found"):
                 await cache.aincr("k")
-            added = await asyncio.gather(*(cache.aadd("k", n) for n in range(4)))
-            assert sum(added) == 1
-            assert await cache.aget("k") == added.index(True)
+            assert not await cache.aadd("k", 1)  # it may be the mutex of a host with a newer key
+            assert not await cache.aset("k", 1, nx=True)
+            assert await raw.get(":1:k") == bad
+            assert await cache.aget_or_set("k", "new") == await cache.aget("k") == "new"
     assert "it has no signature" in caplog.text
 
 
@@ -450,7 +451,7 @@ def test_the_sessions_of_an_engine_with_its_own_prefix_are_sessions(
 def test_aliases_that_share_their_keys_are_named_once(caplog):
     ours = {"BACKEND": "rafthttp.contrib.django.Cache"}
     settings.CACHES = {"default": ours, "pages": {**ours, "KEY_PREFIX": "p"}, "sessions": ours}
-    backend._warn_of_shared_keys.cache_clear()
+    settings_checks._warn_of_shared_keys.cache_clear()
     for _ in range(2):
         Cache("", {})
     (line,) = caplog.messages

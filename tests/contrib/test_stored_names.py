@@ -5,7 +5,7 @@ import random
 import pytest
 from django.core.cache.backends.base import default_key_func
 
-from rafthttp.contrib.signing import storable
+from rafthttp.contrib.signing import storable, storable_with_prefix
 from rafthttp.contrib.stored_names import find_namespaces, search_keys
 
 KNOWN = ["django/pages", "django/other", "django/other@shop", "site", "site/other", "limits@shop"]
@@ -75,6 +75,13 @@ def test_a_hashed_key_is_as_certain_as_the_others_of_its_namespace(head, is_gues
     key = storable(head + name)
     search = search_keys("site/other", [key, f"{head}menu"], name)
     assert (search.named, search.guessed) == ([key], {key} if is_guess else set())
+
+
+@pytest.mark.parametrize("given_head", ["", "flask_cache_"])
+def test_a_long_key_of_flask_is_found_behind_its_prefix(given_head):
+    name = "x" * 2000
+    key = storable_with_prefix("flask_cache_", name)
+    assert search_keys("cachelib", [key], given_head + name).named == [key]
 
 
 def test_a_whole_key_that_is_gone_does_not_name_a_key_of_another_version():

@@ -23,16 +23,18 @@ REDIS = "redis://127.0.0.1:8109"
 CELERY_BROKER_URL = REDIS
 CELERY_RESULT_BACKEND = REDIS
 CACHES = {"default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": REDIS}}
+CACHES["pages"] = {**CACHES["default"], "LOCATION": REDIS + "/1"}
 CHANNEL_LAYERS = {
     "default": {"BACKEND": "channels_redis.core.RedisChannelLayer", "CONFIG": {"hosts": [REDIS]}}
 }
 """
 
 USE_CACHE_AND_BROKER = """
-from django.core.cache import cache
+from django.core.cache import cache, caches
 from shop.celery import greet
 
 cache.set("name", "Ada")
+caches["pages"].clear()
 print(cache.get("name"), greet.delay("Ada").state)
 """
 

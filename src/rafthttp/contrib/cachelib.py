@@ -18,7 +18,6 @@ from rafthttp.contrib.plans import (
     delete_keys,
     delete_matching_keys,
     read_keys,
-    remove_untrusted,
     run_plan,
     store_keys,
 )
@@ -48,14 +47,15 @@ class Cache(BaseCache):
     """The keys of one namespace. A call raises `RaftError` if the cluster fails.
 
     Args:
-        secret_key: signs the pickled values. A value with another signature counts as missing.
+        secret_key: signs the pickled values. A value with another signature counts as missing,
+            except for `add`.
         default_timeout: the lifetime of keys; 0 means for ever.
         secret_key_fallbacks: These earlier keys are still accepted. By default, they are the
             `SECRET_KEY_FALLBACKS` of the current Flask application, if it has this `secret_key`.
         namespace: `clear` empties it, so give sessions their own, named `sessions`.
         size_max: its limit.
-        key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
-            It may be a function that returns the prefix.
+        key_prefix: begins each key. `clear` spares others. It may be a function that returns the
+            prefix.
         members: their URL or addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
@@ -119,7 +119,7 @@ class Cache(BaseCache):
     def _make_key(self, key: object) -> str:
         """Return the stored name of a key. As with Redis, a key may be a number or a UUID."""
         text = key if isinstance(key, str) else format(key)
-        return signing.storable(self._get_prefix() + text)
+        return signing.storable_with_prefix(self._get_prefix(), text)
 
     def _choose_ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:
         """Return the cache's ttl for a timeout of cachelib, where 0 means for ever."""
@@ -224,20 +224,9 @@ class Cache(BaseCache):
 
     @never_definite()
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value if the key is missing, atomically, and return whether it was stored."""
+        """Store a value unless the key has any, atomically, and return whether it was stored."""
         key = self._make_key(key)
-        add = partial(
-            self._keys.add, key, self._encode_value(key, value), self._choose_ttl(timeout)
-        )
-        if add():
-            return True
-        # A value with another signature counts as missing. Only one caller may remove it.
-        if (stored := self._keys.get(key)) is not None:
-            if self._verify_value(key, stored) is not None:
-                return False
-            if not run_plan(self._internals, remove_untrusted(self._space, key, stored)):
-                return False
-        return add()
+        return self._keys.add(key, self._encode_value(key, value), self._choose_ttl(timeout))
 
     def delete(self, key: str) -> bool:
         """Remove a key, and return whether it existed."""
@@ -263,8 +252,9 @@ class Cache(BaseCache):
         if not self.key_prefix:
             self._keys.clear()
             return True
-        pattern = f"{escaped(self._get_prefix())}*"
-        run_plan(self._internals, delete_matching_keys([self._space], pattern))
+        prefix = self._get_prefix()
+        for start in dict.fromkeys([signing.storable(prefix), signing.shorten_prefix(prefix)]):
+            run_plan(self._internals, delete_matching_keys([self._space], f"{escaped(start)}*"))
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:

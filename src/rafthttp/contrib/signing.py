@@ -44,6 +44,20 @@ def storable(key: str) -> str:
         return hashed(key)
 
 
+def storable_with_prefix(prefix: str, name: str) -> str:
+    """Return a key as `storable` does, but with its prefix before a hash, for a scan to find."""
+    key = prefix + name
+    if not name.startswith(HASHED) and storable(key) == key:
+        return key
+    return shorten_prefix(prefix) + hashed(key)
+
+
+def shorten_prefix(prefix: str) -> str:
+    """Return a prefix, or its hash if the cluster cannot keep it before the hash of a key."""
+    longest = prefix + hashed("")
+    return prefix if not prefix or storable(longest) == longest else hashed(prefix)
+
+
 class Signer:
     """Signs values with an application's secret, so that only its own values are unpickled.
 

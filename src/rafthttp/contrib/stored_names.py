@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from rafthttp.contrib.options import qualify_name
-from rafthttp.contrib.signing import HASHED, storable
+from rafthttp.contrib.signing import HASHED, storable, storable_with_prefix
 from rafthttp.features.cache.policies import DJANGO_KINDS, has_only_sessions, has_sessions
 from rafthttp.features.feature import shortened
 from rafthttp.raft.errors import one_line
@@ -178,9 +178,9 @@ def search_keys(namespace: str, keys: Iterable[str], name: str) -> Search:
     is_whole_key = bool(head_of_name) and names.is_usual(head_of_name)
     for key in keys:
         head = names.split(key)[0]
-        if key.startswith(HASHED):
+        if HASHED in key:
             hashed_keys.add(key)
-        else:
+        if not key.startswith(HASHED):
             heads.add(head)
             bounds = [min([key, *bounds]), max([key, *bounds])]
         if names.has_cookie(key, name):
@@ -194,7 +194,8 @@ def search_keys(namespace: str, keys: Iterable[str], name: str) -> Search:
             search.named.append(key)
         else:
             search.similar.append(key)
-    search.named += sorted(hashed_keys & {storable(head + name) for head in heads})
+    splits = [names.split(name), *((head, name) for head in heads)]
+    search.named += sorted(hashed_keys & _list_hashes(splits))
     if not all(map(names.is_usual, heads)):
         search.guessed = {
             key
@@ -210,6 +211,14 @@ def search_keys(namespace: str, keys: Iterable[str], name: str) -> Search:
         search.guessed = set(search.named)
     search.similar = [key for key in search.similar if key not in search.named]
     return search
+
+
+def _list_hashes(splits: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the keys with a hash that Django's cache or cachelib make of some heads and names."""
+    hashes = set()
+    for head, name in splits:
+        hashes |= {storable(head + name), storable_with_prefix(head, name)} - {head + name}
+    return hashes
 
 
 def _is_session(key: str, cookie: str, namespace: str, bounds: list[str]) -> bool:

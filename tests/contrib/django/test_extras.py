@@ -40,6 +40,9 @@ async def open_cache(directory, has_foreign_value):
 @pytest.mark.parametrize("has_foreign_value", [False, True])
 async def test_one_of_many_callers_gets_a_mutex(has_foreign_value, tmp_path):
     async with open_cache(tmp_path, has_foreign_value) as cache:
+        if has_foreign_value:  # a host with another key holds the mutex
+            assert await cache.aset("k", "same", HOUR, nx=True) is False
+            assert await cache.adelete("k")
         for _ in range(3):
             calls = [cache.aset("k", "same", HOUR, nx=True) for _ in range(CALLER_COUNT)]
             assert sorted(await asyncio.gather(*calls)) == [False] * (CALLER_COUNT - 1) + [True]

@@ -3,6 +3,8 @@
 Only what the manual's table "Differences from Redis" lists may differ.
 """
 
+from itertools import product
+
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT
@@ -19,6 +21,7 @@ from harness.like_redis.django_calls import (
 )
 from harness.like_redis.django_comparison import DifferenceError, compare
 from harness.like_redis.django_differences import LOCKS_ARE_NO_KEYS, RULES, read_rows
+from harness.like_redis.django_tenancy import SOURCES, WAYS, draw_tenancy
 from rafthttp import Node
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache
@@ -73,6 +76,14 @@ def test_every_method_and_argument_is_drawn():
 
 
 @pytest.mark.gate
+def test_every_way_to_keep_tenants_apart_and_every_override_is_drawn():
+    drawn = list(map(draw_tenancy, SEEDS))
+    assert {(one.source, one.way) for one in drawn} == set(product(SOURCES, WAYS))
+    assert {name for one in drawn for names in one.classes for name in names} == set(CACHE_METHODS)
+    assert any(one.way == "none" and not one.classes for one in drawn)
+
+
+@pytest.mark.gate
 def test_what_only_django_redis_has_is_declared_and_listed():
     assert {name for name in dir(RedisCache) if name[0] != "_"} - set(dir(Cache)) == NEED_REDIS
     lacking = set()
@@ -123,6 +134,22 @@ class LocksForTooLong(Cache):
 def test_a_wrong_lifetime_is_found(backend, compare_seeds):
     with pytest.raises(DifferenceError, match=r"^the lifetime of"):
         compare_seeds(SEEDS, backend=backend, patience_seconds=2)
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize(
+    ("function", "result"),
+    [
+        ("backend.Cache._runs_application_code", False),  # keys are made on the event loop
+        ("backend.follow_overrides", {}),  # overrides are bypassed
+        ("overrides._is_passed_on", True),  # keys are changed twice
+        ("overrides._is_passed_on", False),  # an override that only watches hides the others
+    ],
+)
+def test_a_key_of_the_wrong_tenant_is_found(function, result, compare_seeds, monkeypatch):
+    monkeypatch.setattr(f"rafthttp.contrib.django.{function}", lambda *_: result)
+    with pytest.raises(DifferenceError):
+        compare_seeds(SEEDS, patience_seconds=2)
 
 
 @pytest.mark.mutant

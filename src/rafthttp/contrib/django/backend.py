@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-import logging
-import os
-from collections.abc import Iterable, Mapping
-from functools import cache
+from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
+from django.core.cache.backends.base import (
+    DEFAULT_TIMEOUT,
+    MEMCACHE_MAX_KEY_LENGTH,
+    BaseCache,
+    default_key_func,
+)
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
@@ -19,8 +24,9 @@ from rafthttp.contrib.django.calls import CachePlans
 from rafthttp.contrib.django.extras import NEED_REDIS
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
-from rafthttp.contrib.django.overrides import warn_of_bypassed_overrides
-from rafthttp.contrib.options import read_settings, warn_of_ignored_options
+from rafthttp.contrib.django.overrides import derived, follow_overrides
+from rafthttp.contrib.django.settings_checks import warn_of_settings
+from rafthttp.contrib.options import read_settings
 from rafthttp.contrib.plans import (
     Plan,
     run_plan,
@@ -34,7 +40,8 @@ from rafthttp.support.sentry import respell_for_sentry
 
 _T = TypeVar("_T")
 
-_log: Final = logging.getLogger("rafthttp.contrib.django")
+_PLAIN_KEYS: Final = frozenset({str, int})
+_PLAIN_BATCHES: Final = frozenset({list, tuple, set, dict})
 
 _OPTIONS: Final = (
     "namespace",
@@ -58,9 +65,10 @@ class Cache(BaseCache):
     templates) and `django/other`. `clear` empties these four.
 
     Values are pickled, and signed with `SECRET_KEY`. A value whose signature fits neither that nor
-    `SECRET_KEY_FALLBACKS` counts as missing. An `int` of 64 bits is neither pickled nor signed, and
-    only such a value can be used with `incr`. A value beyond 4 MiB is not cached: `set` removes the
-    old one and logs a warning. For a session that no database has, it raises `EntryTooLargeError`.
+    `SECRET_KEY_FALLBACKS` counts as missing, except for `add`. An `int` of 64 bits is neither
+    pickled nor signed, and only such a value can be used with `incr`. A value beyond 4 MiB is not
+    cached: `set` removes the old one and logs a warning. For a session that no database has, it
+    raises `EntryTooLargeError`.
 
     `OPTIONS` may have these, in upper or lower case:
 
@@ -98,7 +106,7 @@ class Cache(BaseCache):
             ignores = options.pop("ignore_exceptions", False)
             if not isinstance(ignores, bool):
                 raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")
-            layout = Layout(self.key_prefix, app=app, **options)
+            layout = Layout(params.get("KEY_PREFIX", ""), app=app, **options)
             self._cluster = self._open(members, connection)
             check_addresses(self._cluster.options)
         except (ConfigError, TypeError, OverflowError) as error:
@@ -111,12 +119,8 @@ class Cache(BaseCache):
         self._calls = CachePlans(
             self, layout, self._cluster, ignores=ignores, reverse_key=reverse_key
         )
-        _warn_of_shared_keys()
-        _warn_of_django_redis_settings()
-        subclass: type = type(self)
-        warn_of_bypassed_overrides(subclass, Cache)
-        if isinstance(location, str):
-            _warn_of_cut_url(location)
+        self._detours = follow_overrides(self, Cache)
+        warn_of_settings(location)
         respell_for_sentry(settings, location)
 
     if not TYPE_CHECKING:  # a type checker would accept every name
@@ -141,13 +145,38 @@ class Cache(BaseCache):
     def _run(self, plan: Plan[_T]) -> _T:
         return run_plan(self._blocking, plan)
 
-    async def _run_on_loop(self, plan: Plan[_T]) -> _T:
+    async def _run_on_loop(self, plan_for: Callable[..., Plan[_T]], keys: Any, *args: Any) -> _T:
+        """Make the plan for a key or several, and carry it out.
+
+        Django's own back ends make keys on the request's thread. The application's code may read
+        the tenant from that thread, or from its connection to the database.
+        """
+        if self._runs_application_code(keys):
+            plan = await sync_to_async(plan_for)(keys, *args)
+        else:
+            plan = plan_for(keys, *args)
         return await plans.run_plan_on_loop(self._on_loop, plan)
+
+    def _runs_application_code(self, keys: Any) -> bool:
+        """Return whether making these keys may run a function, a subclass or a lazy object."""
+        has_plain_keys = type(keys) in _PLAIN_KEYS or (
+            type(keys) in _PLAIN_BATCHES and _PLAIN_KEYS.issuperset(map(type, keys))
+        )
+        return not (
+            type(self) in (Cache, MemoryCache)
+            and self.key_func is default_key_func
+            and type(self.key_prefix) is str
+            and type(self.version) is int
+            and has_plain_keys
+        )
 
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
         """Return the seconds that a key with this timeout lives, or None for ever."""
-        ttl = self._calls.choose_ttl(timeout)
-        return None if ttl is None else max(0, seconds_of(ttl, "timeout"))
+        if timeout is DEFAULT_TIMEOUT:
+            timeout = self.default_timeout
+        elif timeout is not None and not isinstance(timeout, timedelta):
+            timeout = float(timeout)
+        return None if timeout is None else max(seconds_of(timeout, "timeout"), 0)
 
     def validate_key(self, key: Any) -> None:
         """Warn of a key that memcached would refuse, as every back end of Django does."""
@@ -162,9 +191,10 @@ class Cache(BaseCache):
         found = self._calls.look_up(place, default)
         return found[0] if found else self._run(self._calls.get(place, default))
 
+    @derived
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Do the same as `get`."""
-        return await self._run_on_loop(self._calls.get(self._calls.place(key, version), default))
+        return await self._run_on_loop(self._calls.get_key, key, default, version)
 
     def set(
         self,
@@ -179,6 +209,7 @@ class Cache(BaseCache):
         plan_for = self._calls.add if nx else self._calls.set
         return self._run(plan_for(key, value, timeout, version))
 
+    @derived
     async def aset(
         self,
         key: Any,
@@ -190,59 +221,65 @@ class Cache(BaseCache):
     ) -> Any:
         """Do the same as `set`."""
         plan_for = self._calls.add if nx else self._calls.set
-        return await self._run_on_loop(plan_for(key, value, timeout, version))
+        return await self._run_on_loop(plan_for, key, value, timeout, version)
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
-        """Store a value if the key is missing, atomically, and return whether it was stored."""
+        """Store a value unless the key has any, atomically, and return whether it was stored."""
         return self._run(self._calls.add(key, value, timeout, version))
 
+    @derived
     async def aadd(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `add`."""
-        return await self._run_on_loop(self._calls.add(key, value, timeout, version))
+        return await self._run_on_loop(self._calls.add, key, value, timeout, version)
 
+    @derived
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Return the value of a key. If it is missing, add `default` or what that returns."""
         return self._run(self._calls.get_or_set(key, default, timeout, version))
 
+    @derived
     async def aget_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Do the same as `get_or_set`."""
-        return await self._run_on_loop(self._calls.get_or_set(key, default, timeout, version))
+        return await self._run_on_loop(self._calls.get_or_set, key, default, timeout, version)
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Return whether a key has a value."""
         return self._run(self._calls.has_key(key, version))
 
+    @derived
     async def ahas_key(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `has_key`."""
-        return await self._run_on_loop(self._calls.has_key(key, version))
+        return await self._run_on_loop(self._calls.has_key, key, version)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key a new timeout, and return whether it exists."""
         return self._run(self._calls.touch(key, timeout, version))
 
+    @derived
     async def atouch(
         self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `touch`."""
-        return await self._run_on_loop(self._calls.touch(key, timeout, version))
+        return await self._run_on_loop(self._calls.touch, key, timeout, version)
 
     def delete(self, key: Any, version: int | None = None, prefix: str | None = None) -> Any:
         """Remove a key, and return whether it existed. `prefix` replaces `KEY_PREFIX`."""
         return self._run(self._calls.delete(key, version, prefix))
 
+    @derived
     async def adelete(
         self, key: Any, version: int | None = None, prefix: str | None = None
     ) -> bool:
         """Do the same as `delete`."""
-        return await self._run_on_loop(self._calls.delete(key, version, prefix))
+        return await self._run_on_loop(self._calls.delete, key, version, prefix)
 
     def incr(
         self,
@@ -259,6 +296,7 @@ class Cache(BaseCache):
         """
         return self._run(self._calls.incr(key, delta, version, creates=ignore_key_check))
 
+    @derived
     async def aincr(
         self,
         key: Any,
@@ -268,9 +306,21 @@ class Cache(BaseCache):
         ignore_key_check: bool = False,
     ) -> int:
         """Do the same as `incr`."""
-        plan = self._calls.incr(key, delta, version, creates=ignore_key_check)
-        return await self._run_on_loop(plan)
+        plan_for = partial(self._calls.incr, creates=ignore_key_check)
+        return await self._run_on_loop(plan_for, key, delta, version)
 
+    @derived
+    def decr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        """Subtract from an integer, as `incr` adds."""
+        return self._run(self._calls.incr(key, -delta, version, creates=False))
+
+    @derived
+    async def adecr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        """Do the same as `decr`."""
+        plan_for = partial(self._calls.incr, creates=False)
+        return await self._run_on_loop(plan_for, key, -delta, version)
+
+    @derived
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Move a value to another version, and return that version.
 
@@ -278,17 +328,29 @@ class Cache(BaseCache):
         """
         return self._run(self._calls.incr_version(key, delta, version))
 
+    @derived
     async def aincr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Do the same as `incr_version`."""
-        return await self._run_on_loop(self._calls.incr_version(key, delta, version))
+        return await self._run_on_loop(self._calls.incr_version, key, delta, version)
+
+    @derived
+    def decr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        """Move a value to a lower version, as `incr_version` does to a higher one."""
+        return self._run(self._calls.incr_version(key, -delta, version))
+
+    @derived
+    async def adecr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        """Do the same as `decr_version`."""
+        return await self._run_on_loop(self._calls.incr_version, key, -delta, version)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return the values of those keys that exist."""
         return self._run(self._calls.get_many(keys, version))
 
+    @derived
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Do the same as `get_many`."""
-        return await self._run_on_loop(self._calls.get_many(keys, version))
+        return await self._run_on_loop(self._calls.get_many, keys, version)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -296,43 +358,49 @@ class Cache(BaseCache):
         """Store several values, and return the keys of those that are too large."""
         return self._run(self._calls.set_many(data, timeout, version))
 
+    @derived
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Do the same as `set_many`."""
-        return await self._run_on_loop(self._calls.set_many(data, timeout, version))
+        return await self._run_on_loop(self._calls.set_many, data, timeout, version)
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Remove several keys."""
         self._run(self._calls.delete_many(keys, version))
 
+    @derived
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Do the same as `delete_many`."""
-        await self._run_on_loop(self._calls.delete_many(keys, version))
+        await self._run_on_loop(self._calls.delete_many, keys, version)
 
     def ttl(self, key: Any, version: int | None = None) -> int | None:
         """Return the seconds that a key has left: None for ever, and 0 if it is missing."""
         return self._run(self._calls.ttl(key, version))
 
+    @derived
     async def attl(self, key: Any, version: int | None = None) -> int | None:
         """Do the same as `ttl`."""
-        return await self._run_on_loop(self._calls.ttl(key, version))
+        return await self._run_on_loop(self._calls.ttl, key, version)
 
+    @derived
     def expire(self, key: Any, timeout: Any, version: int | None = None) -> bool:
         """Do the same as `touch`."""
-        return self.touch(key, timeout, version)
+        return self._run(self._calls.touch(key, timeout, version))
 
+    @derived
     async def aexpire(self, key: Any, timeout: Any, version: int | None = None) -> bool:
         """Do the same as `touch`."""
-        return await self.atouch(key, timeout, version)
+        return await self._run_on_loop(self._calls.touch, key, timeout, version)
 
     def persist(self, key: Any, version: int | None = None) -> bool:
         """Let a key stay for ever, and return whether it had a timeout."""
         return self._run(self._calls.persist(key, version))
 
+    @derived
     async def apersist(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `persist`."""
-        return await self._run_on_loop(self._calls.persist(key, version))
+        return await self._run_on_loop(self._calls.persist, key, version)
 
     def keys(self, search: str, version: int | None = None) -> list[str]:
         """Return the keys that match a pattern of Redis, except those beyond 1,024 characters.
@@ -341,9 +409,10 @@ class Cache(BaseCache):
         """
         return self._run(self._calls.keys(search, version))
 
+    @derived
     async def akeys(self, search: str, version: int | None = None) -> list[str]:
         """Do the same as `keys`."""
-        return await self._run_on_loop(self._calls.keys(search, version))
+        return await self._run_on_loop(self._calls.keys, search, version)
 
     def delete_pattern(
         self,
@@ -359,6 +428,7 @@ class Cache(BaseCache):
         del itersize
         return self._run(self._calls.delete_pattern(pattern, version, prefix))
 
+    @derived
     async def adelete_pattern(
         self,
         pattern: str,
@@ -368,15 +438,20 @@ class Cache(BaseCache):
     ) -> int:
         """Do the same as `delete_pattern`."""
         del itersize
-        return await self._run_on_loop(self._calls.delete_pattern(pattern, version, prefix))
+        return await self._run_on_loop(self._calls.delete_pattern, pattern, version, prefix)
 
     def clear(self) -> Any:
         """Remove all keys of this back end's four namespaces, also the sessions. Return True."""
         return self._run(self._calls.clear())
 
+    @derived
     async def aclear(self) -> Any:
         """Do the same as `clear`."""
-        return await self._run_on_loop(self._calls.clear())
+        return await plans.run_plan_on_loop(self._on_loop, self._calls.clear())
+
+    @derived
+    async def aclose(self, **kwargs: Any) -> None:
+        """Do nothing, as `close` does: all adapters share the connections."""
 
     def lock(
         self,
@@ -430,46 +505,3 @@ class MemoryCache(Cache):
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
         del location, options
         return cluster_in_memory()
-
-
-@cache
-def _warn_of_shared_keys() -> None:
-    """Name aliases that share their namespaces. With Redis, each had its number in `LOCATION`."""
-    first: dict[str, str] = {}
-    for alias, params in settings.CACHES.items():
-        if str(params.get("BACKEND")).startswith("rafthttp.contrib.django."):
-            options = {
-                str(name).upper(): value for name, value in params.get("OPTIONS", {}).items()
-            }
-            space = options.get("NAMESPACE") or params.get("KEY_PREFIX") or ""
-            other = first.setdefault(repr((params.get("LOCATION") or "", space)), alias)
-            if other != alias:
-                _log.warning(
-                    "CACHES: %r and %r share their keys and limits, and clear() on one empties"
-                    " both. Give each its own NAMESPACE in OPTIONS",
-                    other,
-                    alias,
-                )
-
-
-@cache
-def _warn_of_cut_url(location: str) -> None:
-    """Name a variable with several members, of which `LOCATION` has only the first."""
-    for variable in os.environ:
-        if os.environ.get(variable, "").startswith(f"rafthttp://{location}/,"):
-            _log.warning(
-                "CACHES: LOCATION has only the first address of %s, and no APP, as env.cache() of"
-                ' django-environ leaves it. Write "LOCATION": env("%s")',
-                variable,
-                variable,
-            )
-
-
-@cache
-def _warn_of_django_redis_settings() -> None:
-    """Name the settings that django-redis reads outside `CACHES`, which have no effect here."""
-    for name in dir(settings):
-        if name == "DJANGO_REDIS_IGNORE_EXCEPTIONS":
-            warn_of_ignored_options("CACHES", [name], "Put IGNORE_EXCEPTIONS into OPTIONS instead")
-        elif name.startswith("DJANGO_REDIS_"):
-            warn_of_ignored_options("CACHES", [name])

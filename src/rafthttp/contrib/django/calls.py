@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from datetime import timedelta
+import copy
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
@@ -13,6 +15,7 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.django import extras, plans
 from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import KeyPlace, Layout, may_match_only_copy
+from rafthttp.contrib.django.patterns import make_pattern, make_reverse
 from rafthttp.contrib.django.sessions import SessionReads, UnusedCopies
 from rafthttp.contrib.plans import (
     Plan,
@@ -21,16 +24,33 @@ from rafthttp.contrib.plans import (
 from rafthttp.contrib.signing import decode
 from rafthttp.features import tracing
 from rafthttp.features.cache.arguments import decode_value
-from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.green_threads import let_others_run
 
 _T = TypeVar("_T")
 
+_watched: Final[ContextVar[list[KeyPlace] | None]] = ContextVar("rafthttp_places", default=None)
+
+
+@contextmanager
+def watching_places() -> Generator[list[KeyPlace]]:
+    """Yield a list that gets the place of each key that a call within the block uses."""
+    outer = _watched.get()
+    places: list[KeyPlace] = []
+    token = _watched.set(places)
+    try:
+        yield places
+    finally:
+        _watched.reset(token)
+        if outer is not None:
+            outer += places
+
 
 class CachePlans:
     """The plans of one back end. `Cache` documents the calls.
+
+    Each method makes its keys and timeouts at once, so on the thread that calls it. The plan may
+    then run elsewhere.
 
     Args:
         backend: has Django's settings for keys, versions and timeouts.
@@ -49,7 +69,7 @@ class CachePlans:
         ignores: bool,
         reverse_key: Callable[[str], str] | None,
     ) -> None:
-        self._backend = backend
+        self._backend: Any = backend  # the stubs of Django lack `make_and_validate_key`
         self._layout = layout
         self._cluster = cluster
         self._ignores = ignores
@@ -59,15 +79,19 @@ class CachePlans:
 
     def place(self, key: Any, version: int | None) -> KeyPlace:
         """Return where a key is kept."""
-        made = self._backend.make_key(key, version)
-        self._backend.validate_key(made)
-        return self._layout.place(str(key), str(made))
+        made = self._backend.make_and_validate_key(key, version=version)
+        place = self._layout.place(str(key), str(made))
+        if (watched := _watched.get()) is not None:
+            watched.append(place)
+        return place
 
-    def choose_ttl(self, timeout: Any) -> Duration | None:
-        """Return the cache's ttl for a timeout of Django."""
-        if timeout is DEFAULT_TIMEOUT:
-            return self._backend.default_timeout
-        return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
+    def _with_prefix(self, prefix: str | None) -> tuple[Any, Layout]:
+        """Return what makes the keys of another `KEY_PREFIX`, and their namespaces."""
+        if prefix is None:
+            return self._backend, self._layout
+        backend = copy.copy(self._backend)
+        backend.key_prefix = prefix
+        return backend, self._layout.of_prefix(prefix)
 
     def _add_fallback(self, result: object, plan: Plan[_T], *places: KeyPlace) -> Plan[_T]:
         """With `IGNORE_EXCEPTIONS`, let a plan return `result` if the cluster fails.
@@ -111,23 +135,29 @@ class CachePlans:
             return self._copies.get(place, default)
         return self._add_fallback(default, plans.get(place, default))
 
+    def get_key(self, key: Any, default: object, version: int | None) -> Plan[Any]:
+        """Read a value by its key."""
+        return self.get(self.place(key, version), default)
+
     def set(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[None]:
         """Store a value."""
         place = self.place(key, version)
         if self._is_unused_copy(place):
             return self._add_fallback(None, self._copies.store(place))
         self._sessions.check_write(place)
-        return self._add_fallback(None, plans.store(place, value, self.choose_ttl(timeout)), place)
+        ttl = self._backend.get_backend_timeout(timeout)
+        return self._add_fallback(None, plans.store(place, value, ttl), place)
 
     def add(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[bool]:
         """Store a value if the key is missing. django-ratelimit takes None for a failure."""
         place = self.place(key, version)
-        return self._add_fallback(None, plans.add(place, value, self.choose_ttl(timeout)), place)
+        ttl = self._backend.get_backend_timeout(timeout)
+        return self._add_fallback(None, plans.add(place, value, ttl), place)
 
     def get_or_set(self, key: Any, default: Any, timeout: Any, version: int | None) -> Plan[Any]:
         """Read a value, or add one. A function computes it at most once."""
         place = self.place(key, version)
-        ttl = self.choose_ttl(timeout)
+        ttl = self._backend.get_backend_timeout(timeout)
         if not self._ignores or place.is_only_copy:
             return plans.get_or_set(place, default, ttl)
         once = cache(lambda: default() if callable(default) else default)
@@ -143,21 +173,21 @@ class CachePlans:
     def touch(self, key: Any, timeout: Any, version: int | None) -> Plan[bool]:
         """Give a key a new timeout."""
         place = self.place(key, version)
-        return self._add_fallback(False, plans.touch(place, self.choose_ttl(timeout)), place)
+        ttl = self._backend.get_backend_timeout(timeout)
+        return self._add_fallback(False, plans.touch(place, ttl), place)
 
     def delete(self, key: Any, version: int | None, prefix: str | None) -> Plan[bool]:
         """Remove a key."""
-        if prefix is None:
-            place = self.place(key, version)
-        else:
-            backend = self._backend
-            made = backend.key_func(key, prefix, backend.version if version is None else version)
-            place = self._layout.of_prefix(prefix).place(str(key), str(made))
+        backend, layout = self._with_prefix(prefix)
+        place = layout.place(str(key), str(backend.make_and_validate_key(key, version=version)))
         return self._add_fallback(False, plans.delete(place), place)
 
     def incr(self, key: Any, delta: int, version: int | None, *, creates: bool) -> Plan[int]:
         """Add to an integer."""
-        place = self.place(key, version)
+        return self.incr_at(self.place(key, version), delta, creates=creates)
+
+    def incr_at(self, place: KeyPlace, delta: int, *, creates: bool) -> Plan[int]:
+        """Add to the integer in a place."""
         plan = extras.incr_from_zero(place, delta) if creates else plans.incr(place, delta)
         return self._add_fallback(None, plan, place)
 
@@ -165,9 +195,10 @@ class CachePlans:
         """Move a value to another version."""
         old = self._backend.version if version is None else version
         places = self.place(key, old), self.place(key, old + delta)
+        ttl_min = self._backend.get_backend_timeout(DEFAULT_TIMEOUT)
 
         def move() -> Plan[int]:
-            yield from plans.move(*places, self._backend.default_timeout)
+            yield from plans.move(*places, ttl_min)
             return old + delta
 
         return self._add_fallback(None, move(), *places)
@@ -185,7 +216,7 @@ class CachePlans:
             return plans.just([])
         keys = {self.place(key, version): key for key in data}
         values = {place: data[key] for place, key in keys.items()}
-        ttl = self.choose_ttl(timeout)
+        ttl = self._backend.get_backend_timeout(timeout)
 
         def store_values() -> Plan[list[Any]]:
             refused = yield from plans.store_many(values, ttl)
@@ -216,20 +247,13 @@ class CachePlans:
 
     def keys(self, search: str, version: int | None) -> Plan[list[str]]:
         """List keys as the application wrote them."""
-        start, _, end = str(self._backend.make_key("\0", version)).partition("\0")
-        reverse = self._reverse_key or (lambda key: key.removeprefix(start).removesuffix(end))
-        plan = extras.keys(self._layout.spaces, self._pattern(search, version, None), reverse)
+        reverse = self._reverse_key or make_reverse(self._backend, version)
+        pattern = make_pattern(self._backend, search, version)
+        plan = extras.keys(self._layout.spaces, pattern, reverse)
         return self._add_scan_fallback([], plan, search)
 
     def delete_pattern(self, pattern: str, version: int | None, prefix: str | None) -> Plan[int]:
         """Remove the keys that match a pattern."""
-        layout = self._layout if prefix is None else self._layout.of_prefix(prefix)
-        plan = delete_matching_keys(layout.spaces, self._pattern(pattern, version, prefix))
+        backend, layout = self._with_prefix(prefix)
+        plan = delete_matching_keys(layout.spaces, make_pattern(backend, pattern, version))
         return self._add_scan_fallback(0, plan, pattern)
-
-    def _pattern(self, pattern: str, version: int | None, prefix: str | None) -> str:
-        backend = self._backend
-        prefix = escaped(str(backend.key_prefix if prefix is None else prefix))
-        given: Any = backend.version if version is None else version
-        plain: Any = escaped(given) if isinstance(given, str) else given
-        return str(backend.key_func(pattern, prefix, plain))

@@ -1,47 +1,247 @@
-"""Warn of the calls that bypass a method which a subclass of `Cache` overrides.
+"""Let every call of a subclass of `Cache` go through the methods that it overrides, once.
 
-Django builds the async calls and `get_or_set` from the plain ones. So a subclass of a back end for
-Redis overrides only those, as to put a tenant before each key. `Cache` has faster forms of its own.
-They cannot follow an override, because a subclass that changes the key in both forms would then
-change it twice.
+Django builds the async calls from the plain ones, and `get_or_set` and a few more from other calls.
+So a subclass may override only `get`, `set`, `add` and `delete`, as to put a tenant before each
+key. `Cache` has a faster form of each such *derived* call. It takes a *detour* through the other
+calls only if the subclass has changed one of them.
+
+A subclass may also override the derived call itself, either to do the same work there, or only to
+watch it. The class does not show which, but each call does: an override has done the work if it
+passes on another key, value or version, or if it changes the result of a read.
 """
 
 from __future__ import annotations
 
-import logging
-from functools import cache
-from inspect import iscoroutinefunction
-from typing import Final
+import inspect
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import cache, wraps
+from types import MethodType
+from typing import Any, Final, TypeAlias, TypeVar, cast
 
-_log: Final = logging.getLogger("rafthttp.contrib.django")
+from asgiref.sync import sync_to_async
+
+from rafthttp.contrib.django.calls import watching_places
+from rafthttp.contrib.django.detours import DETOURS
+
+_Function: TypeAlias = Callable[..., Any]
+_Method = TypeVar("_Method", bound=_Function)
+
+_READS: Final = ("aget", "aget_many")
+
+_fast_forms: Final[dict[str, _Function]] = {}
+"""Of all derived calls, by name."""
+_marked: Final[dict[str, _Function]] = {}
+"""The methods that `Cache` has for them."""
+
+
+@dataclass
+class _Call:
+    """A call of a back end's method.
+
+    Attributes:
+        results: of a read, that of the fast form and that of the detour.
+    """
+
+    backend: Any
+    name: str
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    results: tuple[Any, Any] | None = None
+
+    def __post_init__(self) -> None:
+        if self.name.endswith("_many"):  # the keys are read several times
+            self.args = tuple(map(_make_repeatable, self.args))
+            self.kwargs = {name: _make_repeatable(value) for name, value in self.kwargs.items()}
+
+    def run(self, function: _Function) -> Any:
+        return function(self.backend, *self.args, **self.kwargs)
+
+    def name_arguments(self) -> dict[str, Any]:
+        return dict(zip(_list_parameters(self.name), self.args, strict=False)) | self.kwargs
+
+
+_outer_call: Final[ContextVar[_Call | None]] = ContextVar("rafthttp_cache_call", default=None)
+"""The call of the override that is running, as the application has made it."""
+
+
+def derived(fast_form: _Method) -> _Method:
+    """Mark a method of `Cache` that Django builds from other calls."""
+    name = fast_form.__name__
+    _fast_forms[name] = fast_form
+
+    def call(backend: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if name in backend._detours:
+            return _route(_Call(backend, name, args, kwargs))
+        return fast_form(backend, *args, **kwargs)
+
+    async def call_on_loop(backend: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if name in backend._detours:
+            return await _route(_Call(backend, name, args, kwargs))
+        return await fast_form(backend, *args, **kwargs)
+
+    _marked[name] = wraps(fast_form)(call_on_loop if _is_async(name) else call)
+    return cast("_Method", _marked[name])
+
+
+def follow_overrides(backend: object, base: type) -> Mapping[str, _Function]:
+    """Return the detours of a back end by name, and watch its overrides of those calls."""
+    subclass: type = type(backend)
+    detours, entrances = _plan_detours(subclass, base)
+    for name, entrance in entrances.items():
+        setattr(backend, name, MethodType(entrance, backend))
+    return detours
 
 
 @cache
-def warn_of_bypassed_overrides(subclass: type, base: type) -> None:
-    """Name, once for each class, the calls of `base` that a subclass should override, too."""
-    bypassing = _find_bypassing_calls(subclass, base)
-    if bypassing:
-        _log.warning(
-            "CACHES: these calls of %s do not go through its overridden methods, as they would with"
-            " Redis: %s. If those methods change keys or values, override these, too",
-            subclass.__name__,
-            ", ".join(bypassing),
-        )
+def _plan_detours(subclass: type, base: type) -> tuple[dict[str, _Function], dict[str, _Function]]:
+    """Return the detours of a class, and the functions that stand before its overrides of them."""
+    classes = subclass.__mro__[: subclass.__mro__.index(base)]
+
+    def find_owners(name: str) -> set[type]:
+        return {owner for owner in classes if name in vars(owner)}
+
+    def is_changed(name: str) -> bool:
+        return bool(find_owners(name)) or choose_detour(name) is not None
+
+    def choose_detour(name: str) -> _Function | None:
+        if _is_async(name) and find_owners(name.removeprefix("a")):
+            return _make_call_on_thread(name.removeprefix("a"))
+        detour = DETOURS.get(name)
+        return detour.call if detour is not None and any(map(is_changed, detour.parts)) else None
+
+    detours = {name: detour for name in _fast_forms if (detour := choose_detour(name)) is not None}
+    entrances = {}
+    for name in filter(find_owners, detours):
+        # If one class has both forms and another only the plain one, that has the work of both.
+        is_partial = _is_async(name) and find_owners(name) < find_owners(name.removeprefix("a"))
+        entrances[name] = detours[name] if is_partial else _make_entrance(subclass, name)
+    return detours, entrances
 
 
-def _find_bypassing_calls(subclass: type, base: type) -> list[str]:
-    def is_overridden(name: str) -> bool:
-        return getattr(subclass, name) is not getattr(base, name)
+def _is_async(name: str) -> bool:
+    return inspect.iscoroutinefunction(_fast_forms.get(name))
 
-    parts_by_call = {
-        name: [name.removeprefix("a")]
-        for name, method in vars(base).items()
-        if name.startswith("a") and iscoroutinefunction(method)
-    }
-    parts_by_call["get_or_set"] = ["get", "add"]
-    parts_by_call["aget_or_set"] = ["get", "add", "aget", "aadd", "get_or_set"]
-    return sorted(
-        call
-        for call, parts in parts_by_call.items()
-        if any(map(is_overridden, parts)) and not is_overridden(call)
+
+@cache
+def _list_parameters(name: str) -> list[str]:
+    return list(inspect.signature(_fast_forms[name]).parameters)[1:]
+
+
+def _make_call_on_thread(name: str) -> _Function:
+    async def call(backend: object, /, *args: Any, **kwargs: Any) -> Any:
+        return await sync_to_async(getattr(backend, name))(*args, **kwargs)
+
+    return call
+
+
+def _make_entrance(subclass: type, name: str) -> _Function:
+    """Return a function that calls an override, and notes the call for `_route`."""
+
+    def enter(backend: object, /, *args: Any, **kwargs: Any) -> Any:
+        with _noting(_Call(backend, name, args, kwargs)) as call:
+            return call.run(getattr(subclass, name))
+
+    async def enter_on_loop(backend: object, /, *args: Any, **kwargs: Any) -> Any:
+        with _noting(_Call(backend, name, args, kwargs)) as call:
+            result = await call.run(getattr(subclass, name))
+        if call.results is not None and result is call.results[0]:
+            return call.results[1]
+        return result
+
+    return enter_on_loop if _is_async(name) else enter
+
+
+@contextmanager
+def _noting(call: _Call) -> Generator[_Call]:
+    token = _outer_call.set(call)
+    try:
+        yield call
+    finally:
+        _outer_call.reset(token)
+
+
+def _make_repeatable(argument: object) -> object:
+    return list(argument) if isinstance(argument, Iterator) else argument
+
+
+def _route(call: _Call) -> Any:
+    """Make a call that has a detour. Take the fast form if an override has done the work."""
+    backend, name = call.backend, call.name
+    detour = backend._detours[name]
+    fast_form = _fast_forms[name]
+    if getattr(type(backend), name) is _marked[name]:  # the call itself has no override
+        return call.run(detour)
+    outer = _outer_call.get()
+    if outer is None or not _is_passed_on(outer, call):
+        return call.run(fast_form)
+    if name in _READS:
+        return _read_both_ways(outer, call)
+    if outer.name_arguments().get("default") is call.name_arguments().get("default"):
+        return call.run(detour)
+    return _route_new_default_on_loop(call) if _is_async(name) else call.run(_choose_by_key(call))
+
+
+async def _route_new_default_on_loop(call: _Call) -> Any:
+    return await call.run(await sync_to_async(_choose_by_key)(call))
+
+
+def _choose_by_key(call: _Call) -> _Function:
+    """Choose the form of a `get_or_set` whose override has replaced only the default.
+
+    The override may have converted the value, which `add` must not repeat. But it has not done the
+    work of a `get` that changes the key.
+    """
+    arguments = call.name_arguments()
+    key, version = arguments["key"], arguments.get("version")
+    with watching_places() as places:
+        call.backend.get(key, version=version)
+    if places[-1:] == [call.backend._calls.place(key, version)]:
+        return _fast_forms[call.name]
+    detour: _Function = call.backend._detours[call.name]
+    return detour
+
+
+async def _read_both_ways(outer: _Call, call: _Call) -> Any:
+    """Read for an override that may still convert the value, as the plain form also does."""
+    with watching_places() as fast_places:
+        fast_result = await call.run(_fast_forms[call.name])
+    with watching_places() as places:
+        result = await call.run(call.backend._detours[call.name])
+    if set(places) != set(fast_places):
+        return result
+    outer.results = fast_result, result
+    return fast_result
+
+
+def _is_passed_on(outer: _Call, inner: _Call) -> bool:
+    """Return whether an override makes its own call again, with the same keys and values."""
+    if outer.backend is not inner.backend or outer.name != inner.name:
+        return False
+    before, after = outer.name_arguments(), inner.name_arguments()
+    versions = before.get("version"), after.get("version")
+    if versions[0] != versions[1] and set(versions) != {None, inner.backend.version}:
+        return False
+    return all(
+        _is_same_argument(parameter, before[parameter], after[parameter])
+        for parameter in before.keys() & after.keys()
     )
+
+
+def _is_same_argument(parameter: str, old: Any, new: Any) -> bool:
+    match parameter:
+        case "key" | "search" | "pattern":
+            return bool(old == new or str(old) == new)
+        case "keys":
+            return set(old or ()) == set(new or ())
+        case "data":
+            return _identify_values(old) == _identify_values(new)
+        case "value":
+            return old is new
+    return True
+
+
+def _identify_values(data: Mapping[Any, Any] | None) -> dict[Any, int]:
+    return {key: id(value) for key, value in (data or {}).items()}

@@ -17,7 +17,6 @@ from rafthttp.contrib.plans import (
     Plan,
     delete_keys,
     read_keys,
-    remove_untrusted,
     store_keys,
 )
 from rafthttp.contrib.signing import Signer, UntrustedValueError, decode
@@ -94,13 +93,8 @@ def store(place: KeyPlace, value: object, ttl: _Ttl) -> Plan[None]:
 
 
 def add(place: KeyPlace, value: object, ttl: _Ttl) -> Plan[bool]:
-    """Store a value unless the key has a trusted one, and return whether it was stored."""
+    """Store a value unless the key has one, whoever has signed it. Return whether it was stored."""
     encoded = yield from _encode_value(place, value)
-    stored = yield place.space.get(place.key, None, False)
-    if trusted(place, stored) is not None:
-        return False
-    if stored is not None and not (yield from remove_untrusted(place.space, place.key, stored)):
-        return False
     try:
         return bool((yield place.space.store(place.key, encoded, ttl, False)))
     except EntryTooLargeError as error:
@@ -116,7 +110,12 @@ def get_or_set(place: KeyPlace, default: object, ttl: _Ttl) -> Plan[Any]:
     value = default() if callable(default) else default
     if (yield from add(place, value, ttl)):
         return value
-    return (yield from get(_forbid_stale(place), value))
+    stored = yield place.space.get(place.key, None, False)
+    if (verified := trusted(place, stored)) is not None:
+        return (yield from _convert_value(decode, verified))
+    if stored is not None:  # with its signature, every later call would compute the value again
+        yield from store(place, value, ttl)
+    return value
 
 
 def touch(place: KeyPlace, ttl: _Ttl) -> Plan[bool]:

@@ -1,10 +1,16 @@
-"""`Background`: the thread on which a client connects, repeats requests and runs features."""
+"""`Background`: the thread on which a client connects, repeats requests and runs features.
+
+Its work begins in an empty context. Tasks and timers there outlive the call that has started them,
+and a caller's context variables may refer to the client, as that of a lock or Flask's `g` does. The
+thread would then keep its own client from being collected, and would never end.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
@@ -107,7 +113,7 @@ class Background:
         if starts:
             self._start(lambda loop: loop.call_soon_threadsafe(function))
         elif self.is_open and self._loop is not None:
-            post(self._loop, function)
+            Context().run(post, self._loop, function)
 
     def stop(self) -> None:
         """Let the thread end, without waiting. The garbage collector may call this anywhere."""
@@ -141,8 +147,9 @@ class Background:
         if self._join is None:
             if green_threads.uses_gevent():
                 at_exit(self._end_before_exit)
-            self._join = run_on_thread(partial(self._run, self._loop), "rafthttp-client")
-        begin(self._loop)
+            serve = partial(self._run, self._loop)
+            self._join = Context().run(run_on_thread, serve, "rafthttp-client")
+        Context().run(begin, self._loop)
 
     def _end_before_exit(self) -> None:
         """End the thread: greenlet crashes the process if it wakes up while Python finalises."""

@@ -160,25 +160,33 @@ async def test_a_refused_client_certificate_is_explained(
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-@pytest.mark.parametrize("ends_in_handshake", [False, True])
-async def test_a_server_that_dies_does_not_get_a_certificate_blamed(
-    authority: Any, version: ssl.TLSVersion, ends_in_handshake: bool
+@pytest.mark.parametrize("ending", ["in the handshake", "abrupt", "in order", "in the response"])
+async def test_a_server_that_ends_gets_a_certificate_suspected_only_if_a_refusal_looks_the_same(
+    authority: Any, version: ssl.TLSVersion, ending: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.delattr(ssl.SSLObject, "session")  # each read leaks on Python 3.11
+    looks_like_refusal = ending == "abrupt" and version is ssl.TLSVersion.TLSv1_3
+
     async def die(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(1)
+        if ending == "in order":
+            writer.close()
+            return
+        if ending == "in the response":
+            writer.write(b"HTTP/1.1 ")
         writer.transport.abort()
 
     context = server_context(authority.issue_cert("127.0.0.1"), authority)
     context.maximum_version = version
     dial = dial_tls(client_context(authority, authority.issue_cert("member")))
     layer = Layer("/raft", "127.0.0.1:1", Handler(), dial)
-    tls = None if ends_in_handshake else context
+    tls = None if ending == "in the handshake" else context
     async with await asyncio.start_server(die, "127.0.0.1", 0, ssl=tls) as server:
         address = ServerAddress(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
         for connect in (layer.dial, layer.try_connection):
             with pytest.raises(PeerUnreachableError, match="it may have stopped") as caught:
                 await connect(address, 5.0)
-            assert "certificate" not in str(caught.value)
+            assert ("certificate" in str(caught.value)) is looks_like_refusal
     await layer.close()
 
 

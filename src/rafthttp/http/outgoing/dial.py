@@ -207,29 +207,42 @@ def is_alert(error: BaseException | None) -> bool:
     return isinstance(error, ssl.SSLError) and "ALERT" in (getattr(error, "reason", None) or "")
 
 
-def explain_early_close(error: Exception | None, tls: ssl.SSLObject | None) -> ConnectionResetError:
-    """Return the error for a connection that has ended before its response."""
+def explain_early_close(
+    error: Exception | None, tls: ssl.SSLObject | None, *, has_answered: bool
+) -> ConnectionResetError:
+    """Return the error for a connection that has ended before its response.
+
+    `has_answered` says whether the peer has ever sent a byte of HTTP on it.
+    """
     if tls is None:
         if error is not None:
             return ConnectionResetError(f"the connection broke before the response: {error}")
         return ConnectionResetError("the peer closed the connection without a response")
     why = "" if error is None else f" ({getattr(error, 'reason', None) or error})"
     text = f"the peer closed the TLS connection without a response{why}"
-    if _has_accepted_client(tls):
+    if has_answered or _has_accepted_client(tls, error):
         return ConnectionResetError(f"{text}; {_MAYBE_STOPPED}")
     cause = _MAYBE_REFUSED if is_alert(error) else _STOPPED_OR_REFUSED
     return UnconfirmedCloseError(f"{text}; {cause}")
 
 
-def _has_accepted_client(tls: ssl.SSLObject) -> bool:
-    """Return whether the server has certainly accepted this side's certificate, or needs none.
+def _has_accepted_client(tls: ssl.SSLObject, error: Exception | None) -> bool:
+    """Return whether the server of an ended connection had certainly accepted this side.
 
     In TLS 1.3, the client has finished its handshake when the server checks the client certificate.
-    So a refusal can look like any end of the connection (RFC 8446 §4.4.2.4, §6.2). But servers send
-    a session ticket once that check has passed (§4.6.1).
+    So a refusal can look like any abrupt end of the connection (RFC 8446 §4.4.2.4, §6.2). But it is
+    never an orderly end, with `close_notify` (§6.1).
+
+    A session ticket would be another proof, but on Python 3.11 each read of `tls.session` leaks a
+    copy of the session.
     """
     cipher = tls.cipher()  # unlike `version`, it is still known after an error
     if cipher is not None and cipher[1] != "TLSv1.3":
         return True
-    session = tls.session
-    return session is not None and session.has_ticket
+    if isinstance(error, ssl.SSLError):  # after any alert, `read` reports an orderly end
+        return False
+    try:
+        tls.read(1)
+    except ssl.SSLError as ending:
+        return isinstance(ending, ssl.SSLZeroReturnError)
+    return True

@@ -225,13 +225,14 @@ class MemberClient:
         stream: TransportStream | None = None,
     ) -> TransportStream:
         headers = await self.request_headers(address)
+        has_answered = stream is not None
         if stream is None:
             stream = await self._dial(address, timeout)
         try:
             proof = self._sign(address, receiver_id, stream.client, "GET", query, headers)
             target = f"{self.path}?{query}" if query else self.path
             handshake = handshake_type(target, headers + proof)
-            receiver = HandshakeReceiver(handshake, stream.ssl_object)
+            receiver = HandshakeReceiver(handshake, stream.ssl_object, has_answered=has_answered)
             stream.start_handshake(receiver)
             stream.write(handshake.request())
             try:

@@ -8,6 +8,8 @@ from typing import Any, Self
 from rafthttp.contrib import cachelib
 from rafthttp.contrib.options import warn_of_ignored_options
 from rafthttp.contrib.start_checks import check_addresses
+from rafthttp.contrib.unsafe_options import refuse_unsafe_options
+from rafthttp.http.cluster_url import parse_location
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError
 
@@ -44,12 +46,17 @@ class Cache(cachelib.Cache, BaseCache):
             ConfigError: A setting is not valid, or there is no `SECRET_KEY`.
         """
         options = {name.lower(): value for name, value in kwargs.items()}
-        ignored = [name for name in config if name.startswith("CACHE_REDIS_") and config[name]]
+        ignored = {
+            name: value
+            for name, value in config.items()
+            if name.startswith("CACHE_REDIS_") and value
+        }
         if args:
-            ignored.append("CACHE_ARGS")
+            ignored["CACHE_ARGS"] = args
         if config.get("CACHE_REDIS_URL") and "members" not in options:
-            options["members"] = config["CACHE_REDIS_URL"]
-            ignored.remove("CACHE_REDIS_URL")
+            options["members"] = ignored.pop("CACHE_REDIS_URL")
+        url = parse_location(options.get("members"))
+        refuse_unsafe_options(ignored, url, (url.options | options).get("tls"))
         warn_of_ignored_options("Flask-Caching", ignored)
         if "secret_key" not in options:
             if not app.secret_key:

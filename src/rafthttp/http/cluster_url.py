@@ -6,7 +6,7 @@ The URL is `rafthttp://[HOST:PORT/,...][/APP][?option=value]`, as `rafthttp memb
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
@@ -25,6 +25,8 @@ _QUERY: Final = re.compile(r"""\?(.*?)(?=["'\s]*[,;\s]["'\s]*rafthttp://|["'\s]*
 _LOGIN: Final = re.compile(r"(^|://)([^=]*|[^?]*)@|@[\w.:\[\]-]+:\d")
 """An `@` ends a login, unless it is in an option's value and no address follows it."""
 _SECRET_OPTION: Final = re.compile(r"[\W_](password|pwd|secret|token|keys?)=", re.IGNORECASE)
+_TLS_OPTION: Final = re.compile(r"(^|_)ssl|^tls.|_tls|^(is_)?secure$", re.IGNORECASE)
+"""Other libraries turn on TLS with such options. `tls` itself is that of raft-http."""
 _SWITCHES: Final = ("stale", "local_reads", "ignore_exceptions", "wrap_exceptions")
 """These options are True or False, which a URL can only give as text."""
 
@@ -128,12 +130,20 @@ def _parse_query(query: str) -> dict[str, Any]:
 
 def refuse_lost_encryption(options: Mapping[str, Any]) -> None:
     """Raise `ConfigError` if an option of Redis asks for encryption that would not take place."""
-    for name, value in options.items():
-        if name == "connection_pool_kwargs" and isinstance(value, Mapping):  # of django-redis
-            refuse_lost_encryption({**value, "tls": options.get("tls")})
-        asks_for_tls = name.startswith("ssl") and value and str(value).lower() not in ("false", "0")
+    for name, value in list_set_options(options):
+        names_tls_class = name.lower() == "connection_class" and "SSL" in str(value)
+        asks_for_tls = names_tls_class or _TLS_OPTION.search(name)
         if asks_for_tls and parse_tls(options.get("tls")) is None:
             raise ConfigError(f"{name:.100} would encrypt nothing; replace it with the option tls")
+
+
+def list_set_options(options: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the options that are neither empty nor off, also those inside Redis's `…_kwargs`."""
+    for name, value in options.items():
+        if str(name).lower().endswith("_kwargs") and isinstance(value, Mapping):
+            yield from list_set_options(value)
+        elif value and str(value).lower() not in ("false", "0", "no", "off"):
+            yield str(name), value
 
 
 def parse_tls(value: object) -> TLSFiles | None:

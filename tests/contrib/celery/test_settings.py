@@ -27,11 +27,8 @@ def open_adapters(**settings):
 @pytest.mark.parametrize(
     ("settings", "words"),
     [
-        ({"broker_transport_options": {"global_keyprefix": "hidden"}}, "global_keyprefix /APP"),
-        ({"broker_url": "rafthttp://?global_keyprefix=hidden"}, "global_keyprefix /APP"),
         ({"broker_transport_options": {"visibility_timeout": 5}}, "visibility_timeout"),
         ({"broker_transport_options": {"polling_interval": 5}}, "polling_interval"),
-        ({"broker_vhost": "hidden"}, "broker_vhost /APP"),
         ({"broker_password": "hidden"}, "broker_password"),
         ({"broker_failover_strategy": "shuffle"}, "broker_failover_strategy"),
         ({"redis_password": "hidden"}, "redis_password"),
@@ -40,9 +37,6 @@ def open_adapters(**settings):
         ({"result_backend_transport_options": {"master_name": "hidden"}}, "master_name"),
         ({"result_backend_transport_options": {"retry_policy": {"tries": 1}}}, "tries"),
         ({"result_backend_transport_options": {"retry_policy": {"timeout": "x"}}}, "number"),
-        ({"redis_backend_use_ssl": {"ssl_password": "hidden"}}, "use_ssl encrypted"),
-        ({"broker_transport_options": {"ssl": True}}, "ssl encrypted"),
-        ({"result_backend_transport_options": {"ssl_password": "hidden"}}, "ssl encrypted"),
     ],
 )
 def test_an_ignored_setting_warns_once_and_renames_no_queue(settings, words, caplog):
@@ -52,6 +46,37 @@ def test_an_ignored_setting_warns_once_and_renames_no_queue(settings, words, cap
     assert all(word in warning for word in words.split())
     assert "hidden" not in warning
     assert transport.prefix == "celery/"
+
+
+@pytest.mark.parametrize(
+    ("settings", "name"),
+    [
+        ({"broker_url": "rafthttp://?global_keyprefix=hidden"}, "global_keyprefix"),
+        ({"broker_vhost": "hidden"}, "broker_vhost"),
+        ({"redis_db": 2}, "redis_db"),
+        ({"broker_use_ssl": {"password": "hidden"}}, "broker_use_ssl"),
+        ({"redis_backend_use_ssl": {"ssl_password": "hidden"}}, "redis_backend_use_ssl"),
+        ({"result_backend": "rafthttp://?global_keyprefix=hidden"}, "global_keyprefix"),
+    ],
+)
+def test_a_setting_for_isolation_or_tls_is_refused(settings, name):
+    app = app_with(broker_url="rafthttp://")
+    app.conf.update(settings)
+    with pytest.raises(ConfigError, match=f"{name} would") as raised:
+        _ = app.connection_for_write().transport, app.backend
+    assert "hidden" not in str(raised.value)
+
+
+def test_such_settings_may_stay_once_they_are_replaced():
+    transport, _ = open_adapters(
+        broker_url="rafthttp:///shop?tls=true",
+        broker_vhost="production",
+        broker_use_ssl=True,
+        broker_transport_options={"global_keyprefix": "production:"},
+        result_backend_transport_options={"tls": True},
+        redis_backend_use_ssl={"ssl_cert_reqs": 2},
+    )
+    assert transport.prefix == "celery/shop/"
 
 
 def test_settings_that_are_empty_or_take_effect_do_not_warn(caplog):

@@ -54,16 +54,7 @@ _REDIS_SETTINGS: Final = (
     "redis_backend_health_check_interval",
     "redis_client_name",
 )
-_USE_APP: Final = (
-    "Applications share their tasks and results unless their URLs end in different names:"
-    " rafthttp://HOST:PORT/APP"
-)
-_USE_TLS: Final = "The connection is not encrypted unless you turn on TLS, as with the option tls"
 _ADVICE: Final = {
-    "redis_backend_use_ssl": _USE_TLS,
-    "global_keyprefix": _USE_APP,
-    "broker_vhost": _USE_APP,
-    "redis_db": _USE_APP,
     "priority_steps": "The highest priority runs first, unless you set lowest_priority_first",
     "queue_order_strategy": "A worker takes the oldest task of the highest priority in its queues",
     "visibility_timeout": "A worker keeps its tasks until it has been silent for consumer_ttl",
@@ -120,19 +111,18 @@ def read_broker_settings(url: str, connection: Any) -> BrokerSettings:
         raise ConfigError("with this broker_transport, broker_url must begin with rafthttp://")
     if not separator:  # with `broker_transport`, kombu needs no scheme
         url = f"rafthttp://{url}"
-    if connection.ssl:
-        raise ConfigError("rafthttp:// takes the transport option tls, not broker_use_ssl")
     given = {
         name: value
-        for name, value in _drop_ssl_options(BROKER, connection.transport_options).items()
+        for name, value in connection.transport_options.items()
         if name not in _KOMBU_OPTIONS
     }
     if not given.get("global_keyprefix"):
         given.pop("global_keyprefix", None)
-    names = [str(name).lower() for name in (*parse_location(url).options, *given)]
-    _warn_with_advice(BROKER, [name for name in names if name in _ADVICE])
-    _warn_with_advice(BROKER, _list_ignored_broker_settings(connection))
-    settings = read_settings(BROKER, url, given, tuple(_BROKER_DEFAULTS))
+    for name in (*parse_location(url).options, *given):
+        if advice := _ADVICE.get(str(name).lower()):
+            warn_of_ignored_options(BROKER, [name], advice)
+    ignored = _find_ignored_broker_settings(connection)
+    settings = read_settings(BROKER, url, given, tuple(_BROKER_DEFAULTS), ignored)
     options = _BROKER_DEFAULTS | settings.options
     return BrokerSettings(
         cluster_for(settings.members, **settings.connection),
@@ -150,19 +140,17 @@ def read_backend_settings(url: str | None, configuration: Any) -> BackendSetting
         ConfigError: The URL or an option is not valid.
         TypeError: An option has the wrong type.
     """
-    given = _drop_ssl_options(BACKEND, configuration.result_backend_transport_options or {})
+    given = dict(configuration.result_backend_transport_options or {})
     given.pop("global_keyprefix", None)  # Celery puts it before each key
-    settings = read_settings(BACKEND, url, given, _BACKEND_OPTIONS)
-    cluster = cluster_for(settings.members, **settings.connection)
-    changed_names = [
-        name
+    ignored = {
+        name: value
         for name in _REDIS_SETTINGS
-        if configuration.get(name) and configuration.get(name) != DEFAULTS.get(name)
-    ]
-    _warn_with_advice(BACKEND, changed_names)
+        if (value := configuration.get(name)) and value != DEFAULTS.get(name)
+    }
+    settings = read_settings(BACKEND, url, given, _BACKEND_OPTIONS, ignored)
     options = settings.options
     return BackendSettings(
-        cluster,
+        cluster_for(settings.members, **settings.connection),
         _make_prefix(settings.app),
         options.get("size_max"),
         checked_size(options.get("chords_size_max", CHORDS_SIZE_BYTES_DEFAULT), "chords_size_max"),
@@ -175,31 +163,20 @@ def _make_prefix(app: str) -> str:
     return f"celery/{app}/" if app else "celery/"
 
 
-def _warn_with_advice(adapter: str, names: list[str]) -> None:
-    for name in names:
-        warn_of_ignored_options(adapter, [name], _ADVICE.get(name, ""))
-
-
-def _drop_ssl_options(adapter: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Warn of Redis's `ssl` options, and return the others. Release 0.6 starts with them."""
-    ssl_names = [name for name in options if str(name).lower().startswith("ssl")]
-    warn_of_ignored_options(adapter, ssl_names, _USE_TLS)
-    return {name: value for name, value in options.items() if name not in ssl_names}
-
-
-def _list_ignored_broker_settings(connection: Any) -> list[str]:
-    """Return Celery's names for those arguments of a connection that only other brokers use."""
+def _find_ignored_broker_settings(connection: Any) -> dict[str, Any]:
+    """Return the arguments of a connection that only other brokers use, under Celery's names."""
     values = {
         "broker_user": connection.userid,
         "broker_password": connection.password,
         "broker_port": connection.port,
         "broker_login_method": connection.login_method,
-        "broker_vhost": str(connection.virtual_host).strip("/"),
+        "broker_vhost": str(connection.virtual_host or "").strip("/"),
+        "broker_use_ssl": connection.ssl,
+        "broker_failover_strategy": (
+            connection.failover_strategy is not connection.failover_strategies["round-robin"]
+        ),
     }
-    names = [name for name, value in values.items() if value]
-    if connection.failover_strategy is not connection.failover_strategies["round-robin"]:
-        names.append("broker_failover_strategy")
-    return names
+    return {name: value for name, value in values.items() if value}
 
 
 def _parse_priority_order(value: object) -> bool:

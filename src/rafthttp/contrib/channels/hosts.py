@@ -40,8 +40,6 @@ def parse_hosts(hosts: str | Mapping[str, Any] | Sequence[Any]) -> Hosts:
         database = fields.pop("db", None)
         if database is not None and not parse_location(url).app:  # as in Redis, the URL's counts
             urls.append(f"rafthttp:///{database}")
-        if "SSL" in str(fields.get("connection_class")):
-            fields["ssl"] = True  # which is refused unless the option tls is set
         options.update(fields)
     return Hosts(urls, options)
 

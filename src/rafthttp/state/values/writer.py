@@ -53,6 +53,7 @@ class Writer:
 
     Attributes:
         is_strict: whether to refuse classes, fields and enum values that are not active yet.
+        copies_bytearrays: false if the trees are packed before any value can change.
         takes_exceptions: whether exceptions can be written.
         ignores_parameters: whether an object that was made as `Page[int]()` may count as a `Page`.
             In the checksums of release 0.3 it does not, so a restored copy would seem to differ.
@@ -66,6 +67,7 @@ class Writer:
         self.table = table
         self.depth_max = depth_max
         self.is_strict = False
+        self.copies_bytearrays = True
         self.writes_stand_ins = table.writes_stand_ins
         self.takes_exceptions = False
         self.ignores_parameters = table.is_checked or not table.compares_copies
@@ -150,6 +152,8 @@ class Writer:
         """Return the settings of a container as plain values."""
         if self.ignores_parameters and has_only_parameters(value):
             return ()
+        if type(value) is bytearray and not self.copies_bytearrays:
+            return (value,)
         settings = box.settings(value)
         if box.name == ".SortedDict":  # not in its row, as checksums must stay those of release 0.3
             check_no_attributes(value)

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
+import msgspec
+
 from rafthttp.features import load
 from rafthttp.features.answered import Answered
 from rafthttp.features.requests import TaggedRequest
@@ -33,7 +35,7 @@ class Family(NamedTuple):
     is_counter: bool = False
 
 
-class BatchTime(NamedTuple):
+class BatchTime(msgspec.Struct, frozen=True):
     """The time of the log's clock, as it is read once for a batch (`LogClock`)."""
 
     least_ns: int

@@ -10,7 +10,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
+
+import msgspec
 
 from rafthttp.member.forwarding.admission import (
     BATCHED_SIZE_BYTES,
@@ -26,7 +28,7 @@ from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, enclose, origin_of
 
 
-class Command(NamedTuple):
+class Command(msgspec.Struct, frozen=True):
     """The arguments of `BaseRequests.apply`, and whether it would be called `urgently`."""
 
     data: bytes
@@ -39,6 +41,7 @@ class _Requests(Protocol):
     """What a batch needs of `MemberRequests`."""
 
     admission: CommandAdmission
+    clock: Callable[[], float]
     retries: Retries
     commands: int
     failures: Counter[Outcome]
@@ -73,15 +76,13 @@ class CommandBatch:
     ) -> None:
         self.requests = requests
         self.is_local = is_local
-        self.clock = asyncio.get_running_loop().time
-        self.began = self.clock()
+        self.began = requests.clock()
         self._begin_attempt = begin_attempt
         self._begin_long_attempt = begin_long_attempt or begin_attempt
         self._has_backlog = is_local
-        self._size_bytes_max = min(BATCHED_SIZE_BYTES - 1, requests.command_size_bytes_max)
 
     def send(
-        self, command: Command, timeout: float, call_seconds: float | None = None
+        self, command: Command, timeout: float, call_seconds: float = 0.0
     ) -> SentCommand | None:
         """Begin a command, or return None if it is large, or must wait and is not urgent.
 
@@ -90,34 +91,33 @@ class CommandBatch:
         Raises:
             ConfigError: its request id is malformed.
         """
-        data, request_id, payload, is_urgent = command
-        size = len(data)
-        if size + len(origin_of(payload)) > self._size_bytes_max:
+        requests = self.requests
+        payload = command.payload
+        size = len(command.data)
+        whole_size = size if payload is None else size + len(origin_of(payload))
+        if whole_size >= BATCHED_SIZE_BYTES or whole_size > requests.command_size_bytes_max:
             return None
-        envelope = enclose(request_id, payload, data)
-        queue = self.requests.admission.queue_for(size)
-        counted_bytes = max(size, SIZE_BYTES_MIN)
-        takes_place = size < SMALL_SIZE_BYTES or not is_urgent
+        envelope = enclose(command.request_id, payload, command.data)
+        queue = requests.admission.queue_for(size)
+        counted_bytes = max(SIZE_BYTES_MIN, size)  # `max` costs far more
+        takes_place = size < SMALL_SIZE_BYTES or not command.is_urgent
         has_place = takes_place and queue.enter(counted_bytes, self.began)
-        if not (has_place or is_urgent):
+        if not (has_place or command.is_urgent):
             return None
-        self.requests.commands += 1
-        attempt_seconds = timeout
-        if call_seconds is not None and self._may_have_backlog():
-            attempt_seconds = max(timeout, call_seconds)
-        begin = self._begin_long_attempt if attempt_seconds > timeout else self._begin_attempt
+        requests.commands += 1
+        is_long = call_seconds > timeout and (self._has_backlog or self._find_backlog())
         try:
-            attempt = begin(envelope, attempt_seconds)
+            if is_long:
+                attempt = self._begin_long_attempt(envelope, call_seconds)
+            else:
+                attempt = self._begin_attempt(envelope, timeout)
         except Exception as error:  # noqa: BLE001 - `SentCommand.repeat` decides on it
             attempt = refused(error)
-        sent = SentCommand(
-            self, envelope, timeout, attempt, queue if has_place else None, counted_bytes
-        )
-        sent.is_long = attempt_seconds > timeout
-        return sent
+        place = queue if has_place else None
+        return SentCommand(self, envelope, timeout, attempt, is_long, place, counted_bytes)
 
-    def _may_have_backlog(self) -> bool:
-        self._has_backlog = self._has_backlog or self.requests.may_have_backlog()
+    def _find_backlog(self) -> bool:
+        self._has_backlog = self.requests.may_have_backlog()
         return self._has_backlog
 
 
@@ -145,6 +145,7 @@ class SentCommand:
         envelope: bytes,
         timeout: float,
         attempt: asyncio.Future[Any],
+        is_long: bool,
         queue: AdmissionQueue | None,
         counted_bytes: int,
     ) -> None:
@@ -152,7 +153,7 @@ class SentCommand:
         self._envelope = envelope
         self._timeout = timeout
         self.attempt = attempt
-        self.is_long = False
+        self.is_long = is_long
         self._queue = queue
         """None if it has no place, or has left it."""
         self._counted_bytes = counted_bytes
@@ -165,7 +166,7 @@ class SentCommand:
     @property
     def age(self) -> float:
         """The seconds since its batch began."""
-        return self._batch.clock() - self._batch.began
+        return self._batch.requests.clock() - self._batch.began
 
     @property
     def has_failed(self) -> bool:
@@ -180,7 +181,7 @@ class SentCommand:
 
     async def wait_for_answer(self) -> Any:
         """Wait for a long attempt while the member works, and else do the same as `repeat`."""
-        seconds = self.deadline - self._batch.clock()
+        seconds = self.deadline - self._batch.requests.clock()
         size = len(self._envelope)
         try:
             await self._batch.requests.wait_while_working(lambda: self.attempt, size, seconds)
@@ -233,6 +234,6 @@ class SentCommand:
         queue = self._queue
         self._queue = None
         if queue is not None and error is None:
-            queue.finish(self._counted_bytes, self._batch.began, self._batch.clock())
+            queue.finish(self._counted_bytes, self._batch.began, self._batch.requests.clock())
         elif queue is not None and error is not None:
-            queue.fail(self._counted_bytes, self._batch.clock(), error)
+            queue.fail(self._counted_bytes, self._batch.requests.clock(), error)

@@ -76,6 +76,7 @@ class BaseRequests(ABC):
         pending_bytes_max: `CommandAdmission` gets this limit for the commands that are under way.
 
     Attributes:
+        clock: This is the clock of the event loop.
         commands: This counts the calls of `apply`.
         failures: This counts those that have raised a `RaftError`, by its outcome.
     """
@@ -92,7 +93,7 @@ class BaseRequests(ABC):
     ) -> None:
         self.admission = CommandAdmission(timeout, pending_bytes_max)
         self._small_queue = self.admission.queue_for(0)
-        self._clock = asyncio.get_running_loop().time
+        self.clock = asyncio.get_running_loop().time
         self.commands = 0
         self.failures = Counter[Outcome]()
         self.command_size_bytes_max = command_size_bytes_max
@@ -139,7 +140,7 @@ class BaseRequests(ABC):
                 request_payload = request_payload._replace(origin=b"")
             seconds = self._resolve_timeout(timeout)
             small_queue = self._small_queue
-            began = self._clock()
+            began = self.clock()
             if size >= SMALL_SIZE_BYTES or not small_queue.enter(SIZE_BYTES_MIN, began):
                 if IS_URGENT.get():
                     return await self._send(command, seconds, request_id, request_payload)
@@ -149,9 +150,9 @@ class BaseRequests(ABC):
             try:  # `CommandAdmission.run` would cost each command another coroutine
                 result = await self._send(command, seconds, request_id, request_payload)
             except BaseException as error:
-                small_queue.fail(SIZE_BYTES_MIN, self._clock(), error)
+                small_queue.fail(SIZE_BYTES_MIN, self.clock(), error)
                 raise
-            small_queue.finish(SIZE_BYTES_MIN, began, self._clock())
+            small_queue.finish(SIZE_BYTES_MIN, began, self.clock())
         except RaftError as error:
             self.failures[error.outcome] += 1
             raise
@@ -301,14 +302,14 @@ class MemberRequests(BaseRequests):
         """
         if self._raft.state is State.LEADER:
             return not self._leader_client.proposer.may_hold_commands
-        return self.admission.is_busy(self._clock())
+        return self.admission.is_busy(self.clock())
 
     def wait_while_working(
         self, send: Callable[[], Awaitable[Any]], size: int, seconds: float
     ) -> Awaitable[Any]:
         """Wait for an attempt that has the time of its whole call; see `long_attempt.py`."""
         queue = self.admission.queue_for(size)
-        began = self._clock()
+        began = self.clock()
         applied_before = self._raft.applied_index
         traffic_before: object = None
 

@@ -126,7 +126,7 @@ class _Write:
         try:
             if batch is not None and call.begin() and (command := call.encode(times)) is not None:
                 may_be_long = self._seconds >= _LONG_ATTEMPT_SECONDS_MIN and not command.is_urgent
-                call_seconds = self._seconds_left if may_be_long else None
+                call_seconds = (self._seconds_left or 0.0) if may_be_long else 0.0
                 self._sent = batch.send(command, self._seconds, call_seconds)
         except STEP_ERRORS as error:
             fail(call, self._caller, error)

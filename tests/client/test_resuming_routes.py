@@ -9,9 +9,8 @@ import pytest
 from harness.servers.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError
-from rafthttp.client import nearby_member, streams
+from rafthttp.client import nearby_member, resuming, streams
 from rafthttp.client.order import LOCAL
-from rafthttp.client.resuming import Resuming
 from rafthttp.http import Listener
 from rafthttp.http.outgoing import attempt_limit
 from rafthttp.member.forwarding import requests as member_requests
@@ -222,13 +221,7 @@ async def test_a_member_repeats_a_held_write_whose_attempt_fails(route, size, mo
 
 @pytest.mark.parametrize("is_moving", [True, False])
 async def test_a_cancelled_write_changes_the_member_only_without_progress(is_moving, monkeypatch):
-    read = Resuming.read
-
-    def read_after_long(resuming, answer):
-        resuming._is_prolonged_below = 600 if is_moving else 0
-        read(resuming, answer)
-
-    monkeypatch.setattr(Resuming, "read", read_after_long)
+    monkeypatch.setattr(resuming, "_UNPROVEN_SHARE", 0 if is_moving else 600)
     monkeypatch.setattr(attempt_limit, "_PROGRESS_SECONDS", 600)
     async with connected("loop", monkeypatch) as (member, caller):
         contacts = caller.client.internals.get_background().sender.contacts

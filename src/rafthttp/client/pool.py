@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from typing import Final
 from weakref import WeakSet
 
 from rafthttp.client.attempts import REFUSALS
 from rafthttp.client.connection import CallConnection, Frame
-from rafthttp.client.resuming import Resuming
+from rafthttp.client.resuming import resume, resume_blocking
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
@@ -117,11 +118,8 @@ class Pool:
         try:
             answer = connection.call(frame(_CALL, body), seconds, limit)
             if answer[0] == HELD and limit is not None:
-                with Resuming(answer, seconds, limit) as resuming:
-                    while resuming.is_held:
-                        body, seconds = resuming.next_request()
-                        answer = connection.call(frame(_CALL, body), seconds, limit)
-                        resuming.read(self._check_refusal(connection, answer))
+                send = partial(self._send, connection, limit)
+                return resume_blocking(send, answer[1], seconds, limit)
             return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)
@@ -137,11 +135,8 @@ class Pool:
         try:
             answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
             if answer[0] == HELD:
-                with Resuming(answer, seconds, limit or find_limit()) as resuming:
-                    while resuming.is_held:
-                        body, seconds = resuming.next_request()
-                        answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
-                        resuming.read(self._check_refusal(connection, answer))
+                route = partial(self._send_on_loop, connection, limit)
+                return await resume(route, answer[1], seconds, limit or find_limit())
             return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)
@@ -166,6 +161,17 @@ class Pool:
         with self._mutex:
             for connection in list(self._open):
                 connection.interrupt()
+
+    def _send(
+        self, connection: CallConnection, limit: AttemptLimit | None, body: bytes, seconds: float
+    ) -> Frame:
+        return self._check_refusal(connection, connection.call(frame(_CALL, body), seconds, limit))
+
+    async def _send_on_loop(
+        self, connection: CallConnection, limit: AttemptLimit | None, body: bytes, seconds: float
+    ) -> Frame:
+        answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
+        return self._check_refusal(connection, answer)
 
     def _check_refusal(self, connection: CallConnection, answer: Frame) -> Frame:
         code, _ = answer

@@ -1,4 +1,4 @@
-"""`Resuming`: the client's side of a command that its member holds (`held_commands.py`).
+"""The client's side of a command that its member holds (`held_commands.py`).
 
 The member has the command meanwhile. So only its own answer to the command can be definite, and
 every other end of the attempt leaves the outcome unknown.
@@ -6,65 +6,73 @@ every other end of the attempt leaves the outcome unknown.
 
 from __future__ import annotations
 
-from typing import Self
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
 
-from rafthttp.client.attempts import PACE, body_of, seconds_for_held_command
+from rafthttp.client.attempts import PACE, Route, body_of, seconds_for_held_command
 from rafthttp.client.connection import Frame
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.streams.handshake import printable
-from rafthttp.member.operations.client_format import HELD, Resume
+from rafthttp.member.operations.client_format import HELD, WITHDRAW_SECONDS, Resume
 from rafthttp.raft.errors import ForwardError, Outcome, RaftError
 
+_UNPROVEN_SHARE: Final = 0.5
+"""A ticket counts as progress only after this part of an attempt. A member without a leader holds a
+command, too, but only for the time of an attempt."""
 
-class Resuming:
-    """Within its block, send `next_request` to the same member for as long as `is_held`.
+
+async def resume(route: Route, ticket: bytes, seconds: float, limit: AttemptLimit) -> Frame:
+    """Present a ticket for as long as the member holds its command, and return the answer.
 
     Args:
-        held: the member's first answer.
+        route: leads to the member that has sent the ticket.
+        ticket: the body of its answer `HELD`.
         seconds: how long the member may be silent.
         limit: that of the attempt.
 
-    Attributes:
-        answer: the member's latest answer.
+    Raises:
+        ForwardError: the outcome is unknown.
     """
+    progress_below_seconds = limit.call_seconds - _UNPROVEN_SHARE * seconds
+    try:
+        while (call_seconds := limit.call_seconds) > 0:
+            request = Resume(ticket, seconds_for_held_command(call_seconds, seconds))
+            wait_seconds = max(min(seconds, call_seconds), PACE.attempt_min)
+            code, body = await route(body_of(request, wait_seconds), wait_seconds)
+            if code == 200:
+                return code, body
+            if code != HELD:
+                raise ForwardError(printable(body))
+            ticket = body
+            if limit.call_seconds < progress_below_seconds:
+                limit.note_held()
+        raise ForwardError("the time of the call was over")
+    except RaftError as error:
+        text = f"the command has waited at the member, and then: {error}"
+        raise ForwardError(text, outcome=Outcome.UNKNOWN) from error.__cause__
 
-    def __init__(self, held: Frame, seconds: float, limit: AttemptLimit) -> None:
-        self.answer = held
-        self._attempt_seconds = seconds
-        self._limit = limit
-        self._is_prolonged_below = limit.call_seconds - seconds / 2
-        """A ticket counts as progress only once the call has less time left than this. A member
-        without a leader holds a command, too, but only for the time of an attempt."""
 
-    def __enter__(self) -> Self:
-        return self
+def resume_blocking(
+    send: Callable[[bytes, float], Frame], ticket: bytes, seconds: float, limit: AttemptLimit
+) -> Frame:
+    """Do the same as `resume` without an event loop, with a `send` that blocks."""
 
-    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        if isinstance(error, RaftError):
-            text = f"the command has waited at the member, and then: {error}"
-            raise ForwardError(text, outcome=Outcome.UNKNOWN) from error.__cause__
+    async def route(body: bytes, wait_seconds: float) -> Frame:
+        return send(body, wait_seconds)
 
-    @property
-    def is_held(self) -> bool:
-        """Whether the answer to the command is still to come."""
-        code, _ = self.answer
-        return code == HELD
+    try:
+        resume(route, ticket, seconds, limit).send(None)
+    except StopIteration as end:
+        answer: Frame = end.value
+        return answer
+    raise AssertionError("`resume` waits only for its route, which never suspends it")
 
-    def next_request(self) -> tuple[bytes, float]:
-        """Return the body to send, and how long to wait for its answer."""
-        call_seconds = self._limit.call_seconds
-        if call_seconds <= 0:
-            raise ForwardError("the time of the call was over")
-        seconds = max(min(self._attempt_seconds, call_seconds), PACE.attempt_min)
-        _, ticket = self.answer
-        request = Resume(ticket, seconds_for_held_command(call_seconds, self._attempt_seconds))
-        return body_of(request, seconds), seconds
 
-    def read(self, answer: Frame) -> None:
-        """Take the answer to `next_request`."""
-        self.answer = answer
-        code, body = answer
-        if code not in (200, HELD):
-            raise ForwardError(printable(body))
-        if code == HELD and self._limit.call_seconds < self._is_prolonged_below:
-            self._limit.note_held()
+async def withdraw(route: Route, ticket: bytes, seconds: float) -> None:
+    """Let the member give up a command whose caller has gone, unless it has been sent on.
+
+    A member sees the end of a stream, but not that the sender of an HTTP request has left.
+    """
+    with suppress(RaftError):  # the member then waits in vain for the ticket, and gives up later
+        await route(body_of(Resume(ticket, WITHDRAW_SECONDS), seconds), seconds)

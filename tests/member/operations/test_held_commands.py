@@ -7,7 +7,7 @@ import pytest
 from harness.clocks.virtual_time import in_virtual_time
 from rafthttp.http import ForwardResponse
 from rafthttp.http.outgoing.attempt_limit import current_limit
-from rafthttp.member.operations.client_format import HELD, UNKNOWN_TICKET, Resume
+from rafthttp.member.operations.client_format import HELD, UNKNOWN_TICKET, WITHDRAW_SECONDS, Resume
 from rafthttp.member.operations.held_commands import HeldCommands
 
 ATTEMPT = 1.6
@@ -180,4 +180,17 @@ async def test_an_internal_error_is_logged_and_answered(caplog):
     command = Command(1, error=KeyError("a bug"))
     assert (await command.resume(await command.take_ticket())).status == 500
     assert "a bug" in caplog.text
+    await command.check_nothing_is_left()
+
+
+@pytest.mark.parametrize("has_caller", [False, True])
+@in_virtual_time
+async def test_a_command_that_its_client_withdraws_ends_at_once(has_caller):
+    command = Command(50)
+    ticket = await command.take_ticket()
+    left_requests = [command.resume(ticket)] if has_caller else []
+    for response in [*left_requests, command.resume(ticket, WITHDRAW_SECONDS)]:
+        assert response.result().status == UNKNOWN_TICKET
+    await asyncio.sleep(0.001)
+    assert command.was_cancelled
     await command.check_nothing_is_left()

@@ -2,7 +2,8 @@
 
 A client leaves a member that is silent for 2 s. So a member that has not finished a command within
 half a second answers `HELD` with a ticket, and goes on. The client sends `Resume` with that ticket,
-which gets the result or `HELD` again. A command ends if its client goes, or does not ask again.
+which gets the result or `HELD` again. A command ends if its client goes, withdraws it, or does not
+ask again.
 
 This module only keeps the client informed. The admission and `MemberRequests.attempt` decide how
 long a command may take.
@@ -19,7 +20,13 @@ from typing import Final
 from rafthttp.http.incoming.calls import Caller, Respond
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
-from rafthttp.member.operations.client_format import HELD, SECONDS_MAX, UNKNOWN_TICKET, Resume
+from rafthttp.member.operations.client_format import (
+    HELD,
+    SECONDS_MAX,
+    UNKNOWN_TICKET,
+    WITHDRAW_SECONDS,
+    Resume,
+)
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.http")
@@ -32,6 +39,8 @@ _TICKET_SIZE_BYTES: Final = 16
 
 _RESUME_SECONDS_MIN: Final = 2.0
 """A client has twice the time of its attempt to ask again, but at least this long."""
+
+_NOT_HELD: Final = ForwardResponse(UNKNOWN_TICKET, b"it does not have the command any more")
 
 
 class HeldCommands:
@@ -65,24 +74,28 @@ class HeldCommands:
 
     def resume(self, request: Resume, caller: Caller, seconds: float) -> None:
         """Give a caller the answer to its command, or the ticket again."""
-        held = self._by_ticket.pop(request.ticket, None)
-        if held is None:
-            caller.answer(ForwardResponse(UNKNOWN_TICKET, b"it does not have the command any more"))
-            return
-        held.limit.shorten_call(request.seconds_left)
-        held.attach(caller, seconds / 2)
+        held = self._by_ticket.get(request.ticket)
+        if held is not None and request.seconds_left <= WITHDRAW_SECONDS:
+            held.withdraw()
+            caller.answer(_NOT_HELD)
+        elif held is None or held.has_caller:
+            caller.answer(_NOT_HELD)
+        else:
+            held.limit.shorten_call(request.seconds_left)
+            held.attach(caller, seconds / 2)
 
     async def close(self) -> None:
         """End the commands that are left. Call this after the server was shut down."""
         for held in list(self._by_ticket.values()):
-            held.abandon()
+            if not held.has_caller:  # the others answer as they end
+                held.abandon()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
 class _HeldCommand:
-    """One command. It has either a caller that waits, or an entry in `by_ticket`."""
+    """One command. It is in `by_ticket` from its first ticket until a caller has its answer."""
 
     def __init__(
         self,
@@ -101,6 +114,11 @@ class _HeldCommand:
         self._timer: asyncio.TimerHandle | None = None
         self._response: ForwardResponse | None = None
         self.task = start_task(self._run(respond))
+
+    @property
+    def has_caller(self) -> bool:
+        """Whether a request waits for the answer."""
+        return self._caller is not None
 
     async def _run(self, respond: Respond) -> None:
         response = ForwardResponse(500, b"the command has ended without an answer")
@@ -123,6 +141,11 @@ class _HeldCommand:
         self._cancel_timer()
         self._timer = asyncio.get_running_loop().call_later(seconds, self._give_ticket)
 
+    def withdraw(self) -> None:
+        """Do the same as `abandon`, and end the request that still waits."""
+        self._answer(_NOT_HELD)
+        self.abandon()
+
     def abandon(self) -> None:
         """Withdraw the command unless it has been sent on, because nobody wants its answer."""
         self._caller = None
@@ -142,6 +165,8 @@ class _HeldCommand:
         if (caller := self._caller) is not None:
             self._caller = None
             self._cancel_timer()
+            if response is self._response:
+                self._by_ticket.pop(self._ticket, None)
             caller.answer(response)
 
     def _cancel_timer(self) -> None:

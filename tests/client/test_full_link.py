@@ -56,3 +56,11 @@ def test_a_client_alone_on_a_slow_link_is_refused_nothing_that_fits(monkeypatch)
     assert link.size_bytes_max(29.5) is None
     link.note_served(SlowTransfer(True, 1_200_000, seconds=6), 30, 36, deadline=40)
     assert link.size_bytes_max(36.5) is not None, "it is faster, so others must have paused"
+
+
+def test_a_transfer_that_fails_at_its_deadline_still_begins_a_pause(monkeypatch):
+    monkeypatch.setattr("random.uniform", max)
+    link = FullLink(TIMEOUT)
+    link.note_failed(SlowTransfer(True, SIZE, seconds=11), now=TIMEOUT, deadline=TIMEOUT)
+    assert link.size_bytes_max(TIMEOUT + 1) < SIZE
+    assert link.size_bytes_max(2 * TIMEOUT) is None

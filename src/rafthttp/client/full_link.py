@@ -37,6 +37,10 @@ for all clients. So a third of them then use the link."""
 _PAUSE_SECONDS_MAX: Final = 30.0
 """Keeps one very slow transfer from blocking large calls for minutes."""
 
+_RETRY_SHARE: Final = 0.25
+"""A call that fails at its deadline counts as load for this part of the timeout, too. Otherwise its
+pause would be over before its caller tries again."""
+
 _FRESH_SHARE: Final = 0.75
 """On a suspected link, a large command is sent only with this part of its timeout left. With less,
 it would probably end with an unknown outcome. One silent member takes less of the default."""
@@ -129,7 +133,8 @@ class FullLink:
         if transfer.seconds > self._timeout / 2:  # otherwise the call only had little time left
             self._suspected_until = now + _SUSPECTED_SECONDS
             self._failed_bytes_a_second = transfer.bytes_a_second
-            self._pause(transfer, transfer.seconds, now, deadline)
+            loaded_until = max(deadline, now + _RETRY_SHARE * self._timeout)
+            self._pause(transfer, transfer.seconds, now, loaded_until)
 
     def note_served(
         self, transfer: SlowTransfer, began: float, now: float, deadline: float

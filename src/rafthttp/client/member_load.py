@@ -159,7 +159,8 @@ class MemberLoad:
             OverloadedError, TimedOutError: definite, unless `attempt` has raised it.
         """
         clock = asyncio.get_running_loop().time
-        began = clock()
+        arrived = clock()
+        began = arrived
         self._set_bounds(window, began)
         if not window.enter(SIZE_BYTES_MIN, began):
             try:
@@ -178,6 +179,8 @@ class MemberLoad:
                 isinstance(error, ForwardError) and is_caused_by(error, TimeoutError)
             ):
                 self._silences.note(clock())
+            if isinstance(error, asyncio.CancelledError):
+                window.note_cancelled(SIZE_BYTES_MIN, arrived, clock())
             self._set_bounds(window, clock())
             # A refusal of a large command says nothing about the small ones that wait here.
             window.fail(SIZE_BYTES_MIN, clock(), None if window is self._commands else error)

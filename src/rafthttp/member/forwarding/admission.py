@@ -12,6 +12,9 @@ behind such a backlog, that is an overload: until it ends, only those wait whose
 
 A client's call waits beyond the time of its attempt while the queue moves. It keeps its place, so
 the queue sees the whole backlog. A client also has such queues for its queries.
+
+While many callers cancel (`cancellations.py`), a command that is about to be cancelled lets younger
+ones go first. If its caller stays after all, it is the first again.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, current_limit, find_limit
+from rafthttp.member.forwarding.cancellations import Cancellations
 from rafthttp.member.forwarding.window import LATENCY_SECONDS_MAX, SAMPLE_SECONDS, Window
 from rafthttp.raft.errors import Outcome, OverloadedError, PausedError, RaftError, TimedOutError
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
@@ -134,7 +138,8 @@ class CommandAdmission:
         queue = self.queue_for(size)
         clock = asyncio.get_running_loop().time
         size = max(size, SIZE_BYTES_MIN)
-        began = clock()
+        arrived = clock()
+        began = arrived
         if not queue.enter(size, began):
             small_queue, *other_queues = self._queues  # small commands count for more than they are
             held_bytes = sum(other.under_way_bytes + other.waiting_bytes for other in other_queues)
@@ -149,6 +154,8 @@ class CommandAdmission:
         try:
             result = await send(command, timeout, *args)
         except BaseException as error:
+            if isinstance(error, asyncio.CancelledError):
+                queue.note_cancelled(size, arrived, clock())
             queue.fail(size, clock(), error)
             raise
         queue.finish(size, began, clock())
@@ -170,6 +177,9 @@ class AdmissionQueue(Window):
         self._patience = _patience(timeout)
         self._timeouts = Timeouts()
         self._waiting = OrderedDict[_Turn, _Waiter]()
+        self._not_overtaken = OrderedDict[_Turn, _Waiter]()
+        """The end of `_waiting`, so that no search passes an overtaken command twice."""
+        self._cancellations = Cancellations()
         self._refused_at = -math.inf
         self._overload_patience = 0.0
         """How long the command that began the overload could wait. It spares more patient ones."""
@@ -215,7 +225,10 @@ class AdmissionQueue(Window):
         loop = asyncio.get_running_loop()
         size = waiter.size
         now = waiter.since
-        self._note_waiter(waiter.patience)
+        # A member sees only the time that a call has left. If its window shrank with that time, its
+        # share of the leader would fall, and its clients' calls would arrive with even less.
+        patience = waiter.patience if self.is_of_client else max(waiter.patience, self._patience)
+        self._note_waiter(patience, self._cancellations.expected_age(now))
         is_too_late = self._is_too_late(waiter, self.waiting_bytes, now)
         if is_too_late:
             self._note_overload(waiter.patience, now)
@@ -225,12 +238,14 @@ class AdmissionQueue(Window):
             raise self._overloaded_error()
         turn: _Turn = loop.create_future()
         self._waiting[turn] = waiter
+        self._not_overtaken[turn] = waiter
         self.waiting_bytes += size
         self._timeouts.add(turn, now + seconds, check)
         try:
             if await turn is None:
                 return
         except asyncio.CancelledError as error:
+            self._cancellations.note(loop.time() - waiter.since, loop.time())
             if turn in self._waiting:
                 self._end_wait(turn, None)
             elif not turn.cancelled() and turn.result() is None:
@@ -262,6 +277,14 @@ class AdmissionQueue(Window):
             self._note_overload(self._patience, now)
         self._give_turns(now)
 
+    def note_cancelled(self, size: int, arrived: float, now: float) -> None:
+        """Note that a command under way was cancelled. Call `fail` next.
+
+        The command may still occupy a link or a disk, so no other one takes its place at once.
+        """
+        self._cancellations.note(now - arrived, now)
+        self._set_window(self._window_bytes - size)
+
     def _check_backlog(self, now: float) -> None:
         if self._waiting:
             last = next(reversed(self._waiting.values()))
@@ -271,7 +294,7 @@ class AdmissionQueue(Window):
 
     def _give_turns(self, now: float) -> None:
         while self._waiting:
-            turn, waiter = next(iter(self._waiting.items()))
+            turn, waiter = self._find_next(now)
             if not self._has_room(waiter.size):
                 return
             is_late = now > self._last_chance(waiter, waiter.deadline, now)
@@ -282,10 +305,23 @@ class AdmissionQueue(Window):
             if not turn.cancelled():
                 self.under_way_bytes += waiter.size
                 self.under_way_count += 1
+                self._cancellations.note_turn()
             self._end_wait(turn, None)
+
+    def _find_next(self, now: float) -> tuple[_Turn, _Waiter]:
+        """Return the oldest command that is not about to be cancelled, or else the oldest."""
+        oldest_turn, oldest = next(iter(self._waiting.items()))
+        if self._cancellations.is_near(now - oldest.since, now):
+            while self._not_overtaken:
+                turn, waiter = next(iter(self._not_overtaken.items()))
+                if not self._cancellations.is_near(now - waiter.since, now):
+                    return turn, waiter
+                del self._not_overtaken[turn]
+        return oldest_turn, oldest
 
     def _end_wait(self, turn: _Turn, error: RaftError | None) -> None:
         self.waiting_bytes -= self._waiting.pop(turn).size
+        self._not_overtaken.pop(turn, None)
         if not turn.cancelled():
             turn.set_result(error)
 
@@ -326,7 +362,7 @@ class AdmissionQueue(Window):
         """Return when a command must be sent at the latest, to have its answer by a deadline."""
         reserve = _RESERVE_SECONDS_MIN
         if not self._is_end_of_burst(waiter, deadline, now):
-            reserve = max(reserve, _RESERVE_LATENCIES * self._latency)
+            reserve = max(reserve, _RESERVE_LATENCIES * self._newest_latency)
         return max(deadline - reserve, (waiter.since + deadline) / 2)
 
     def _is_end_of_burst(self, waiter: _Waiter, deadline: float, now: float) -> bool:

@@ -20,6 +20,9 @@ _LATER_WAIT_SECONDS_MAX: Final = 0.9
 """A window whose commands wait again later (see `feeds_log`) adds this part of their callers'
 patience to the latency, instead of `SAMPLE_SECONDS`."""
 
+_CANCELLED_SHARE: Final = 0.125
+"""While callers cancel, a window has what is served in this part of the time that they wait."""
+
 _COSTLY_ARRIVALS_A_SECOND: Final = 500
 """So many new calls take much of a client's processor, so its rate will rise after them."""
 
@@ -77,6 +80,7 @@ class Window:
         self.is_of_client = False
         self._distrusted_until = -math.inf
         self._later_wait_seconds = _LATER_WAIT_SECONDS_MAX
+        self._cancelled_age = math.inf
         self.arrived_at = -math.inf
         self.moved_at = -math.inf
         self.answered_began = -math.inf
@@ -136,6 +140,13 @@ class Window:
         is_waiting = self.under_way_count > 0 and now - self.arrived_at > _SLOW_SECONDS
         return is_waiting or now < self._slow_until
 
+    @property
+    def _newest_latency(self) -> float:
+        """The mean of the last sample, or that of the present one if it is lower."""
+        if not self._sample_bytes:
+            return self._latency
+        return min(self._latency, self._sample_byte_seconds / self._sample_bytes)
+
     def distrust_rate(self, now: float) -> None:
         """Note that the rate is low for a passing reason, so that it refuses no command yet."""
         self._distrusted_until = now + LATENCY_SECONDS_MAX
@@ -145,11 +156,12 @@ class Window:
         """Note that a command under way has come closer to its answer. Any thread may call this."""
         self.moved_at = max(self.moved_at, progress_at)
 
-    def _note_waiter(self, patience: float) -> None:
+    def _note_waiter(self, patience: float, cancelled_age: float) -> None:
         if not self.waiting_bytes:
             self._was_full = False
             self._is_settled = False
         self._sample_waiters += 1
+        self._cancelled_age = cancelled_age
         self._later_wait_seconds = min(_LATER_WAIT_SHARE * patience, _LATER_WAIT_SECONDS_MAX)
 
     def _note_answer(self, size: int, began: float, now: float) -> None:
@@ -158,7 +170,8 @@ class Window:
         self._sample_bytes += size
         self._served_at = now
         self.moved_at = now
-        self.answered_began = max(self.answered_began, began)
+        if began > self.answered_began:
+            self.answered_began = began
         latency = now - began
         self._sample_byte_seconds += size * latency
         if latency < self._latency_min:
@@ -216,7 +229,10 @@ class Window:
         if self.feeds_log:
             window = rate * (SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
         else:
-            window = rate * (self._later_wait_seconds + 2 * self._latency_min)
+            # Windows share a bottleneck evenly only if they aim at the same latency. The one that
+            # aims higher grows with each sample, so a small `_latency_min` must not count.
+            wait_seconds = self._later_wait_seconds
+            window = rate * max(wait_seconds, wait_seconds / 2 + 2 * self._latency_min)
         window = self._limit_window(window, rate)
         if not self._was_full and self._latency < LATENCY_SECONDS_MAX:  # the rate says little
             window = max(window, self.first_window_bytes)
@@ -226,6 +242,9 @@ class Window:
 
     def _limit_window(self, window_bytes: float, bytes_a_second: float) -> float:
         round_trip_bytes = self._latency_min * bytes_a_second
+        if self._cancelled_age < math.inf:
+            share_bytes = _CANCELLED_SHARE * self._cancelled_age * bytes_a_second
+            window_bytes = min(window_bytes, max(share_bytes, _GROWTH * round_trip_bytes))
         return min(window_bytes, _ROUND_TRIPS_MAX * round_trip_bytes + _SPARE_BYTES_MAX)
 
     def _has_room(self, size: int) -> bool:

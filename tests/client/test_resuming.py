@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.waiting import until
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
@@ -13,7 +14,14 @@ from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.member.forwarding.format import encode_answer
-from rafthttp.member.operations.client_format import HELD, UNKNOWN_TICKET, Open
+from rafthttp.member.operations.client_format import (
+    HELD,
+    UNKNOWN_TICKET,
+    WITHDRAW_SECONDS,
+    Open,
+    Resume,
+    request_decoder,
+)
 from rafthttp.raft.errors import ForwardError, Outcome, OverloadedError, RaftError
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -112,3 +120,17 @@ async def test_tickets_do_not_prolong_a_call_beyond_its_timeout(way):
 async def test_a_cancellation_stays_one(way):
     with pytest.raises(asyncio.CancelledError):
         await Member(TICKET, asyncio.CancelledError()).call(way)
+
+
+async def test_a_command_that_is_cancelled_in_an_http_request_is_withdrawn():
+    member = Member(TICKET, asyncio.CancelledError(), (UNKNOWN_TICKET, b""))
+    sender = Sender(ClientSettings([ADDRESS], None, None, "/raft", None, 10, dial=dial_tcp()))
+    sender._members[ADDRESS].attempt = member.answer_on_loop
+    try:
+        with member.limit, pytest.raises(asyncio.CancelledError):
+            await sender._send_once(ADDRESS, Open(), 2)
+        await until(lambda: not member.answers, "the member gets a third request")
+    finally:
+        await sender.close()
+    _, request = request_decoder([])(member.bodies[-1])
+    assert request == Resume(b"the ticket", WITHDRAW_SECONDS)

@@ -190,6 +190,20 @@ def test_the_cluster_keeps_serving_under_a_random_load(seed):
     assert simulate_random_loads(seed).ends["served"]
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(1118, id="followers and clients get even shares of a disk"),
+        pytest.param(1070, id="the latency of the first connections refuses no later call"),
+        pytest.param(1064, id="a refused command is not uploaded again with its description"),
+        pytest.param(1106, id="a slow upload is not repeated with its description"),
+    ],
+)
+def test_the_cluster_keeps_serving_under_a_load_that_needs_one_rule(seed):
+    assert simulate_random_loads(seed).ends["served"]
+
+
 @pytest.mark.slow
 def test_many_readers_of_one_client_are_served_or_refused():
     figures = simulate_random_loads(1, MANY_READERS)

@@ -142,7 +142,7 @@ class Background:
         if self._is_closed:
             raise ShutdownError("the client was closed")
         if self._loop is None:
-            self._loop = new_thread_loop(is_isolated=True)
+            self._loop = Context().run(new_thread_loop, is_isolated=True)
             error_events.turn_on()  # a site may import Sentry after it has created the client
         if self._join is None:
             if green_threads.uses_gevent():

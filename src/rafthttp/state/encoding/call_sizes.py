@@ -21,6 +21,8 @@ UNCHECKED_SIZE_BYTES_MAX: Final = 16 << 20
 _MARGIN_BYTES: Final = 4 << 20
 """A member reads a client's request that is somewhat over the limit. A query may be that large."""
 
+_WITH_LENGTH: Final = frozenset({str, bytes, bytearray, dict, list, tuple})
+
 
 def check_size(label: str, size_bytes: int, size_bytes_max: int) -> None:
     """Raise `EntryTooLargeError` if the arguments of the method `label` are far over a limit."""
@@ -46,5 +48,6 @@ def count_least_bytes(trees: Iterable[Any]) -> int:
                 waiting += (tree, tree.values())
             elif kind is list or kind is tuple:
                 size_bytes += len(tree)
-                waiting.append(tree)
+                if not _WITH_LENGTH.isdisjoint(map(type, tree)):  # skips numbers in half the time
+                    waiting.append(tree)
     return size_bytes

@@ -119,7 +119,6 @@ class OldRules(OldCallRules):
         )
 
     def _write(self, method: Method, values: dict[str, Any], size_bytes_max: int) -> bytes:
-        del size_bytes_max  # format 1 is only written until the activation after an upgrade
         raise VersionError("the data of raft-http 0.2 are not upgraded yet, and nothing was done")
 
     def newest_items(self) -> bytes:

@@ -153,6 +153,7 @@ def recount(state, names):
 
 
 def put_and_judge(copy, rng, name, names):
+    copy.wait(0)  # or the put itself would make a message without a time due, after the recount
     delay = rng.choice([0, 0, 1, 5])
     factor = rng.choice([1, 2])
     body = bytes(rng.randrange(200))

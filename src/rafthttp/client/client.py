@@ -29,8 +29,8 @@ from rafthttp.client.features import locks, queues
 from rafthttp.client.features.cache import reader_of
 from rafthttp.client.features.lock_blocks import AsyncClientLockBlock, ClientLockBlock
 from rafthttp.client.internals import AsyncClientInternals, BaseInternals, ClientInternals
-from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
+from rafthttp.client.size_limit import invoke, invoke_on_loop
 from rafthttp.client.url import read_url
 from rafthttp.features import tracing
 from rafthttp.features.cache.handles import AsyncCache, Cache
@@ -169,7 +169,7 @@ class Client(_BaseClient[ClientInternals]):
             RaftError: its `outcome` says whether the command may still be applied.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        call = Invocation(function, args, kwargs, None)
+        call = invoke(self.internals.get_background, function, args, kwargs, None)
         with tracing.call_span("call", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -183,7 +183,7 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
-        call = Invocation(function, args, kwargs, key)
+        call = invoke(self.internals.get_background, function, args, kwargs, key)
         with tracing.call_span("call_once", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -200,7 +200,7 @@ class Client(_BaseClient[ClientInternals]):
             TypeError: the method is a command.
             Exception: the other errors of `call`.
         """
-        call = Invocation(function, args, kwargs, None, is_stale=True)
+        call = invoke(self.internals.get_background, function, args, kwargs, None, is_stale=True)
         with tracing.call_span("call_stale", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -360,7 +360,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a command or a query; see `Client.call`."""
-        call = Invocation(function, args, kwargs, None)
+        call = await invoke_on_loop(self.internals.get_background, function, args, kwargs, None)
         with tracing.call_span("call", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
@@ -374,7 +374,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
-        call = Invocation(function, args, kwargs, key)
+        call = await invoke_on_loop(self.internals.get_background, function, args, kwargs, key)
         with tracing.call_span("call_once", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
@@ -383,7 +383,9 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
-        call = Invocation(function, args, kwargs, None, is_stale=True)
+        call = await invoke_on_loop(
+            self.internals.get_background, function, args, kwargs, None, is_stale=True
+        )
         with tracing.call_span("call_stale", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result

@@ -1,0 +1,65 @@
+"""Make an `Invocation`, unless it is far over the members' limit for a command.
+
+A client does not know that limit. It asks a member only for a call that exceeds the default limit,
+and before it encodes that call. So it remembers nothing that could be outdated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from rafthttp.client.background import Background
+from rafthttp.client.invocation import Invocation
+from rafthttp.client.sender import Sender
+from rafthttp.member.operations.client_format import SizeLimit
+from rafthttp.raft.config import ENTRY_SIZE_BYTES_CEILING
+from rafthttp.raft.errors import EntryTooLargeError, RaftError
+
+_SHARE_OF_TIMEOUT: Final = 0.1
+"""The question may take this much of the client's timeout. The call itself reports an outage."""
+
+
+def invoke(
+    get_background: Callable[[], Background],
+    function: object,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    key: str | None,
+    *,
+    is_stale: bool = False,
+) -> Invocation:
+    """Return the `Invocation` for these arguments, or raise its errors."""
+    try:
+        return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0)
+    except EntryTooLargeError:
+        pass
+    limit = get_background().run(_ask_limit)
+    return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit)
+
+
+async def invoke_on_loop(
+    get_background: Callable[[], Background],
+    function: object,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    key: str | None,
+    *,
+    is_stale: bool = False,
+) -> Invocation:
+    """Do the same as `invoke`, and let the running event loop wait."""
+    try:
+        return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0)
+    except EntryTooLargeError:
+        pass
+    limit = await get_background().run_on_loop(_ask_limit)
+    return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit)
+
+
+async def _ask_limit(sender: Sender) -> int:
+    """Return a member's limit. If none names it, return the highest that a member can have."""
+    with suppress(RaftError):
+        limit: int = await sender.send(SizeLimit(), _SHARE_OF_TIMEOUT * sender.timeout)
+        return limit
+    return ENTRY_SIZE_BYTES_CEILING

@@ -33,7 +33,7 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
         "CONNECTION_POOL_KWARGS": {"max_connections": 5, "ssl_cert_reqs": None},
         "COMPRESSOR": "django_redis.compressors.zlib.ZlibCompressor",
         "pool_class": "redis.BlockingConnectionPool",
-        "db": 1,
+        "db": 0,
     }
     result = run_check(tmp_path, {"OPTIONS": options}, DJANGO_REDIS_IGNORE_EXCEPTIONS=True)
     assert result.returncode == 0, result.stderr
@@ -49,6 +49,7 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
         ({"LOCATION": "redis://:hunter2@127.0.0.1:1/0"}, "still that of Redis"),
         ({"LOCATION": "127.0.0.1:port"}, "127.0.0.1:port"),
         ({"OPTIONS": {"CONNECTION_POOL_KWARGS": {"ssl_certfile": "a.pem"}}}, "the option tls"),
+        ({"OPTIONS": {"db": 1}}, "db would keep no data apart"),
     ],
 )
 def test_a_setting_that_cannot_work_fails_the_check(tmp_path, cache, message):

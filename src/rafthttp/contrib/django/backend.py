@@ -100,7 +100,7 @@ class Cache(BaseCache):
             members, app, options, connection = read_settings(
                 "CACHES", location, params.get("OPTIONS", {}), _OPTIONS
             )
-            for name in ("LOCAL_READS", "REFRESH_AFTER"):
+            for name in ("LOCAL_READS", "REFRESH_AFTER", "NAMESPACE", "TLS"):
                 if name in params:
                     raise ConfigError(f"move {name} into OPTIONS")
             ignores = options.pop("ignore_exceptions", False)

@@ -218,6 +218,9 @@ def _check_entry(entry: Mapping[str, Any]) -> None:
         raise ConfigError(f"QUEUES is {queues!r}; it must be a list of names")
     if not isinstance(entry.get("OPTIONS", {}), Mapping):
         raise ConfigError("OPTIONS must be a dict")
+    for name in ("NAMESPACE", "TLS"):
+        if name in entry:
+            raise ConfigError(f"move {name} into OPTIONS")
     unused_keys = [f"{key} (outside OPTIONS)" for key in entry if key not in _ENTRY_KEYS]
     warn_of_ignored_options("TASKS", unused_keys)
 

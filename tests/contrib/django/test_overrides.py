@@ -1,5 +1,6 @@
 """Each call makes its key on the request's thread, and goes through a subclass's overrides once."""
 
+import json
 import threading
 
 import pytest
@@ -129,12 +130,95 @@ def test_one_class_with_both_forms_and_another_with_the_plain_ones_both_change_t
     assert list_stored_keys() == ["ann/shop/a", "shop/ann/a"]
 
 
+class Tidying:
+    """It changes the arguments of derived calls, but does none of the work of `PlainTenant`."""
+
+    def get_or_set(self, key, *args, **kwargs):
+        return super().get_or_set(key.replace(" ", "_"), *args, **kwargs)
+
+    async def aget_or_set(self, key, default):
+        return await super().aget_or_set(key, default, version=7)
+
+    async def aset(self, key, value):
+        return await super().aset(key, json.dumps(value))
+
+    async def aget(self, key, default=None, version=None):
+        text = await super().aget(key, None, version)
+        return default if text is None else json.loads(text)
+
+
+class TidyingTenant(PlainTenant):
+    def get(self, *args, **kwargs):
+        return super().get(*args, **kwargs)
+
+    def get_or_set(self, key, *args, **kwargs):
+        return super().get_or_set(key.replace(" ", "_"), *args, **kwargs)
+
+
+@pytest.mark.parametrize("mixins", [[Tidying, PlainTenant], [TidyingTenant]])
+def test_an_override_that_changes_a_key_for_another_reason_keeps_the_tenant(mixins):
+    create_cache(*mixins).get_or_set("a b", 1)
+    assert list_stored_keys() == ["ann/a_b"]
+
+
+def test_an_override_that_changes_a_value_or_a_version_keeps_the_tenant():
+    cache = create_cache(Tidying, PlainTenant)
+    call(cache, "aset", "menu", ["soup"])
+    call(cache, "aget_or_set", "price", "4")
+    assert call(cache, "aget", "menu") == ["soup"]
+    assert list_stored_keys() == ["ann/menu"]
+    assert MemoryCache("", {}).keys("*", version=7) == ["ann/price"]
+
+
+@pytest.mark.parametrize("name", ["get_or_set", "aget_or_set"])
+def test_get_or_set_of_a_subclass_replaces_a_value_with_another_signature(name):
+    create_cache(PlainTenant).set("menu", "soup", None)
+    settings.SECRET_KEY = "second"
+    cache = create_cache(PlainTenant)
+    get_or_set = cache.get_or_set if name == "get_or_set" else async_to_sync(cache.aget_or_set)
+    assert [get_or_set("menu", "stew"), get_or_set("menu", "salad")] == ["stew", "stew"]
+
+
 class PlainWrapping:
     def get(self, *args, **kwargs):
         return super().get(*args, **kwargs)[0]
 
     def set(self, key, value, *args, **kwargs):
         return super().set(key, [value], *args, **kwargs)
+
+
+class CountsReads:
+    def get(self, *args, **kwargs):
+        value = super().get(*args, **kwargs)
+        self.incr("reads", ignore_key_check=True)
+        return value
+
+
+class KeepsCopies:
+    def get(self, key, default=None, version=None):
+        if key not in vars(self):
+            vars(self)[key] = super().get(key, default, version)
+        return vars(self)[key]
+
+    def set(self, key, *args, **kwargs):
+        vars(self).pop(key, None)
+        return super().set(key, *args, **kwargs)
+
+
+@pytest.mark.parametrize("mixin", [CountsReads, KeepsCopies])
+def test_aincr_changes_its_own_key_whatever_else_get_does(mixin):
+    cache = create_cache(mixin)
+    cache.set("stock", 100)
+    assert [call(cache, "aincr", "stock", 5) for _ in range(3)] == [105, 110, 115]
+    assert cache.get("stock") == 115
+
+
+def test_an_async_call_passes_all_of_djangos_arguments_by_position():
+    class Positional:
+        def get(self, key, default, version, /):
+            return key, default, version
+
+    assert call(create_cache(Positional), "aget", version=2, key="a") == ("a", None, 2)
 
 
 class AsyncWrapping:
@@ -217,6 +301,13 @@ def test_the_tenant_of_the_thread_counts_in_async_calls_patterns_and_locks(creat
     assert cache.lock("menu").name != lock_of_ann
     request.tenant = "ann"
     assert cache.get("menu") == "soup"
+
+
+def test_a_make_key_that_a_library_has_patched_runs_on_the_thread():
+    cache = MemoryCache("", {})
+    cache.make_key = lambda key, version=None: f":1:{read_tenant()}/{key}"
+    call(cache, "aset", "a", 1)
+    assert list_stored_keys() == ["ann/a"]
 
 
 def test_a_lazy_key_is_read_on_the_thread():

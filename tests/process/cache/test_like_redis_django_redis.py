@@ -143,7 +143,6 @@ def test_a_wrong_lifetime_is_found(backend, compare_seeds):
         ("backend.Cache._runs_application_code", False),  # keys are made on the event loop
         ("backend.follow_overrides", {}),  # overrides are bypassed
         ("overrides._is_passed_on", True),  # keys are changed twice
-        ("overrides._is_passed_on", False),  # an override that only watches hides the others
     ],
 )
 def test_a_key_of_the_wrong_tenant_is_found(function, result, compare_seeds, monkeypatch):

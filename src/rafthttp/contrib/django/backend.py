@@ -40,6 +40,7 @@ from rafthttp.support.sentry import respell_for_sentry
 
 _T = TypeVar("_T")
 
+_MAKE_KEY: Final = BaseCache.make_key
 _PLAIN_KEYS: Final = frozenset({str, int})
 _PLAIN_BATCHES: Final = frozenset({list, tuple, set, dict})
 
@@ -164,6 +165,7 @@ class Cache(BaseCache):
         )
         return not (
             type(self) in (Cache, MemoryCache)
+            and getattr(self.make_key, "__func__", None) is _MAKE_KEY  # a library may patch it
             and self.key_func is default_key_func
             and type(self.key_prefix) is str
             and type(self.version) is int

@@ -25,6 +25,24 @@ class Detour(NamedTuple):
     parts: tuple[str, ...]
 
 
+def _get_or_set(
+    backend: Any,
+    key: Any,
+    default: Any,
+    timeout: Any = DEFAULT_TIMEOUT,
+    version: int | None = None,
+) -> Any:
+    value = backend.get(key, _MISSING, version=version)
+    if value is not _MISSING:
+        return value
+    value = default() if callable(default) else default
+    is_added = backend.add(key, value, timeout=timeout, version=version)
+    stored = backend.get(key, _MISSING, version=version)
+    if stored is _MISSING and not is_added:  # the key has a value with another signature
+        backend.set(key, value, timeout=timeout, version=version)
+    return value if stored is _MISSING else stored
+
+
 async def _aget_or_set(
     backend: Any,
     key: Any,
@@ -36,8 +54,11 @@ async def _aget_or_set(
     if value is not _MISSING:
         return value
     value = default() if callable(default) else default
-    await backend.aadd(key, value, timeout=timeout, version=version)
-    return await backend.aget(key, value, version=version)
+    is_added = await backend.aadd(key, value, timeout=timeout, version=version)
+    stored = await backend.aget(key, _MISSING, version=version)
+    if stored is _MISSING and not is_added:
+        await backend.aset(key, value, timeout=timeout, version=version)
+    return value if stored is _MISSING else stored
 
 
 async def _ahas_key(backend: Any, key: Any, version: int | None = None) -> bool:
@@ -110,18 +131,19 @@ async def _aincr(
     *,
     ignore_key_check: bool = False,
 ) -> int:
-    """Add atomically to the key that the subclass reads. Django would read it, and set it."""
+    """Read a value and set it, as Django does. If the subclass reads just one key, be atomic."""
+    await backend.aget(key, _MISSING, version=version)  # a subclass with a local copy now has it
     with watching_places() as places:
         found = await backend.aget(key, _MISSING, version=version)
-    if not places:  # the subclass has answered without the cluster
-        if found is _MISSING and not ignore_key_check:
-            raise ValueError(f"Key {key!r} not found")
-        value: int = delta if found is _MISSING else found + delta
-        await backend.aset(key, value, version=version)
-        return value
-    plan = backend._calls.incr_at(places[-1], delta, creates=ignore_key_check)
-    total: int = await run_plan_on_loop(backend._on_loop, plan)
-    return total
+    if len(set(places)) == 1:
+        plan = backend._calls.incr_at(places[0], delta, creates=ignore_key_check)
+        total: int = await run_plan_on_loop(backend._on_loop, plan)
+        return total
+    if found is _MISSING and not ignore_key_check:
+        raise ValueError(f"Key {key!r} not found")
+    value: int = delta if found is _MISSING else found + delta
+    await backend.aset(key, value, version=version)
+    return value
 
 
 async def _adecr(backend: Any, key: Any, delta: int = 1, version: int | None = None) -> Any:
@@ -141,7 +163,7 @@ async def _aexpire(backend: Any, key: Any, timeout: Any, version: int | None = N
 
 
 DETOURS: Final = {
-    "get_or_set": Detour(BaseCache.get_or_set, ("get", "add")),
+    "get_or_set": Detour(_get_or_set, ("get", "add")),
     "aget_or_set": Detour(_aget_or_set, ("aget", "aadd")),
     "incr_version": Detour(_incr_version, ("get", "set", "delete")),
     "aincr_version": Detour(_aincr_version, ("aget", "aset", "adelete")),

@@ -5,16 +5,16 @@ So a subclass may override only `get`, `set`, `add` and `delete`, as to put a te
 key. `Cache` has a faster form of each such *derived* call. It takes a *detour* through the other
 calls only if the subclass has changed one of them.
 
-A subclass may also override the derived call itself, either to do the same work there, or only to
-watch it. The class does not show which, but each call does: an override has done the work if it
-passes on another key, value or version, or if it changes the result of a read.
+A subclass may also override the derived call itself. With Redis, that call then passes both
+overrides, and so it does here. The exception is a subclass that does the same work in both, as
+release 0.12 advised. That shows when the override passes on the very key that `get` would use.
 """
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, wraps
@@ -22,6 +22,7 @@ from types import MethodType
 from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import BaseCache
 
 from rafthttp.contrib.django.calls import watching_places
 from rafthttp.contrib.django.detours import DETOURS
@@ -30,6 +31,8 @@ _Function: TypeAlias = Callable[..., Any]
 _Method = TypeVar("_Method", bound=_Function)
 
 _READS: Final = ("aget", "aget_many")
+_BY_POSITION: Final = ("get", "set", "add", "touch", "delete")
+"""Django's async forms pass all their arguments to these, by position."""
 
 _fast_forms: Final[dict[str, _Function]] = {}
 """Of all derived calls, by name."""
@@ -61,6 +64,12 @@ class _Call:
 
     def name_arguments(self) -> dict[str, Any]:
         return dict(zip(_list_parameters(self.name), self.args, strict=False)) | self.kwargs
+
+    def list_keys(self) -> list[Any]:
+        """Return the keys or the pattern."""
+        arguments = self.name_arguments()
+        single = [arguments[name] for name in ("key", "search", "pattern") if name in arguments]
+        return single or list(arguments.get("keys") or arguments.get("data") or ())
 
 
 _outer_call: Final[ContextVar[_Call | None]] = ContextVar("rafthttp_cache_call", default=None)
@@ -132,6 +141,12 @@ def _list_parameters(name: str) -> list[str]:
 
 def _make_call_on_thread(name: str) -> _Function:
     async def call(backend: object, /, *args: Any, **kwargs: Any) -> Any:
+        if name in _BY_POSITION:
+            parameters = inspect.signature(getattr(BaseCache, name)).parameters.values()
+            for parameter in list(parameters)[1 + len(args) :]:
+                if parameter.name not in kwargs and parameter.default is parameter.empty:
+                    break  # the call raises the `TypeError`
+                args = (*args, kwargs.pop(parameter.name, parameter.default))
         return await sync_to_async(getattr(backend, name))(*args, **kwargs)
 
     return call
@@ -171,36 +186,32 @@ def _route(call: _Call) -> Any:
     """Make a call that has a detour. Take the fast form if an override has done the work."""
     backend, name = call.backend, call.name
     detour = backend._detours[name]
-    fast_form = _fast_forms[name]
-    if getattr(type(backend), name) is _marked[name]:  # the call itself has no override
-        return call.run(detour)
     outer = _outer_call.get()
-    if outer is None or not _is_passed_on(outer, call):
-        return call.run(fast_form)
-    if name in _READS:
-        return _read_both_ways(outer, call)
-    if outer.name_arguments().get("default") is call.name_arguments().get("default"):
+    has_override = getattr(type(backend), name) is not _marked[name]
+    if not has_override or outer is None or outer.backend is not backend:
         return call.run(detour)
-    return _route_new_default_on_loop(call) if _is_async(name) else call.run(_choose_by_key(call))
+    if _is_passed_on(outer, call):
+        return _read_both_ways(outer, call) if name in _READS else call.run(detour)
+    return _route_on_loop(outer, call) if _is_async(name) else call.run(_choose_form(outer, call))
 
 
-async def _route_new_default_on_loop(call: _Call) -> Any:
-    return await call.run(await sync_to_async(_choose_by_key)(call))
+async def _route_on_loop(outer: _Call, call: _Call) -> Any:
+    return await call.run(await sync_to_async(_choose_form)(outer, call))
 
 
-def _choose_by_key(call: _Call) -> _Function:
-    """Choose the form of a `get_or_set` whose override has replaced only the default.
+def _choose_form(outer: _Call, call: _Call) -> _Function:
+    """Choose the form of a call whose override has changed its arguments.
 
-    The override may have converted the value, which `add` must not repeat. But it has not done the
-    work of a `get` that changes the key.
+    The fast form skips the plain calls, and these may keep tenants apart. So it is taken only if it
+    reaches the key that `get` reads for the application's arguments.
     """
-    arguments = call.name_arguments()
-    key, version = arguments["key"], arguments.get("version")
-    with watching_places() as places:
-        call.backend.get(key, version=version)
-    if places[-1:] == [call.backend._calls.place(key, version)]:
+    backend = call.backend
+    with watching_places() as places, suppress(Exception):  # the call itself will report it
+        backend.get(outer.list_keys()[0], None, outer.name_arguments().get("version"))
+    version = call.name_arguments().get("version")
+    if any(backend._calls.place(key, version) in places for key in call.list_keys()):
         return _fast_forms[call.name]
-    detour: _Function = call.backend._detours[call.name]
+    detour: _Function = backend._detours[call.name]
     return detour
 
 
@@ -218,7 +229,7 @@ async def _read_both_ways(outer: _Call, call: _Call) -> Any:
 
 def _is_passed_on(outer: _Call, inner: _Call) -> bool:
     """Return whether an override makes its own call again, with the same keys and values."""
-    if outer.backend is not inner.backend or outer.name != inner.name:
+    if outer.name != inner.name:
         return False
     before, after = outer.name_arguments(), inner.name_arguments()
     versions = before.get("version"), after.get("version")
@@ -227,6 +238,7 @@ def _is_passed_on(outer: _Call, inner: _Call) -> bool:
     return all(
         _is_same_argument(parameter, before[parameter], after[parameter])
         for parameter in before.keys() & after.keys()
+        if (inner.name, parameter) != ("aget", "default")  # that one is not stored
     )
 
 
@@ -238,7 +250,7 @@ def _is_same_argument(parameter: str, old: Any, new: Any) -> bool:
             return set(old or ()) == set(new or ())
         case "data":
             return _identify_values(old) == _identify_values(new)
-        case "value":
+        case "value" | "default":
             return old is new
     return True
 

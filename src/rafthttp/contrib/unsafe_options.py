@@ -18,9 +18,15 @@ from rafthttp.raft.errors import ConfigError
 
 _DATABASE: Final = re.compile(r"(^|_)(db|database|vhost|virtual_host)$", re.IGNORECASE)
 _PREFIX: Final = re.compile(r"(prefix|namespace)$|^keyprefix_", re.IGNORECASE)
-_CIPHER: Final = re.compile(r"crypt|cipher|fernet|secure", re.IGNORECASE)
-_PLAIN_CLIENTS: Final = re.compile(r"\b(django_redis|django_valkey|redis_cache)\.")
-"""The clients of these packages make their keys as Django's cache does."""
+_CIPHER: Final = re.compile(r"crypt|cipher|fernet|secure|secret|aes|nacl|gpg", re.IGNORECASE)
+_CONNECTING_CLASSES: Final = (
+    "client_class",
+    "connection_factory",
+    "connection_pool_class",
+    "pool_class",
+)
+_PLAIN_CLASSES: Final = re.compile(r"(^|')(redis|valkey|django_redis|django_valkey|redis_cache)\.")
+"""The classes of these packages choose no keys and no databases by themselves."""
 
 
 def refuse_unsafe_options(ignored: Mapping[str, Any], url: Location, tls: object) -> None:
@@ -55,29 +61,32 @@ def _read_pool(name: str, value: object) -> dict[str, Any]:
 
 
 def _refuse_lost_separation(name: str, value: object, app: str) -> None:
-    if _DATABASE.search(name):
-        is_replaced = bool(app)
-    elif _PREFIX.search(name) and str(value).lower() not in ("true", "1"):  # as kombu's switch is
-        # Applications have prefixes because they share a database, whose number the URL may keep.
-        is_replaced = bool(app) and not app.isdecimal()
-    else:
-        return
-    if not is_replaced:
+    is_prefix = _PREFIX.search(name) and str(value).lower() not in (
+        "true",
+        "1",
+    )  # or kombu's switch
+    # Only an `APP` that repeats the value differs wherever the value does.
+    if (is_prefix or _DATABASE.search(name)) and not _find_words(value) <= _find_words(app):
         raise ConfigError(
-            f"{name:.100} would keep no data apart. Give each application its own name at the end"
-            " of the URL, as in rafthttp://HOST:PORT/shop. To go on with the data that are stored"
-            " under the present URL, remove the option instead"
+            f"{name:.100} would keep no data apart. Remove it, and give each application its own"
+            " name at the end of the URL, as in rafthttp://HOST:PORT/shop. Data that are stored"
+            " under the present URL stay there"
         )
+
+
+def _find_words(value: object) -> set[str]:
+    return set(re.findall(r"[^\W_]+", str(value).lower())) or {str(value)}
 
 
 def _refuse_lost_class(name: str, value: object) -> None:
-    """Refuse a class for django-redis that may make its own keys, or encrypts."""
-    if name.lower() == "client_class" and not _PLAIN_CLIENTS.search(str(value)):
+    """Refuse a class for Redis that may choose its own keys or database, or that encrypts."""
+    if name.lower() in _CONNECTING_CLASSES and not _PLAIN_CLASSES.search(str(value)):
         raise ConfigError(
             f"{name} would not be used, so it would keep no data apart. Remove it. If that class"
-            " changes the keys, do so in a KEY_FUNCTION"
+            " keeps tenants apart, do so in a KEY_FUNCTION"
         )
-    if name.lower() in ("serializer", "compressor") and _CIPHER.search(str(value)):
+    module_and_class = ".".join(str(value).split(".")[-2:])
+    if name.lower() in ("serializer", "compressor") and _CIPHER.search(module_and_class):
         raise ConfigError(
             f"{name} would not be used, so it would encrypt nothing. Remove it, and encrypt the"
             " values before you store them, or use the option tls and encrypted disks"

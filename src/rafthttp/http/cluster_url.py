@@ -140,6 +140,8 @@ def refuse_lost_encryption(options: Mapping[str, Any]) -> None:
 def list_set_options(options: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield the options that are neither empty nor off, also those inside Redis's `…_kwargs`."""
     for name, value in options.items():
+        if options.get("ssl") is False and str(name).startswith("ssl_"):
+            continue  # redis-py ignores it, too
         if str(name).lower().endswith("_kwargs") and isinstance(value, Mapping):
             yield from list_set_options(value)
         elif value and str(value).lower() not in ("false", "0", "no", "off"):

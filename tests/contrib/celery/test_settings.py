@@ -69,14 +69,14 @@ def test_a_setting_for_isolation_or_tls_is_refused(settings, name):
 
 def test_such_settings_may_stay_once_they_are_replaced():
     transport, _ = open_adapters(
-        broker_url="rafthttp:///shop?tls=true",
+        broker_url="rafthttp:///shop-production?tls=true",
         broker_vhost="production",
         broker_use_ssl=True,
         broker_transport_options={"global_keyprefix": "production:"},
         result_backend_transport_options={"tls": True},
         redis_backend_use_ssl={"ssl_cert_reqs": 2},
     )
-    assert transport.prefix == "celery/shop/"
+    assert transport.prefix == "celery/shop-production/"
 
 
 def test_settings_that_are_empty_or_take_effect_do_not_warn(caplog):

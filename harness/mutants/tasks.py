@@ -11,6 +11,7 @@ from rafthttp.features.jobs import task_settings
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues import endings, records, refusals, suspects
 from rafthttp.features.queues.consumer import QueueConsumer
+from rafthttp.features.queues.dead_letters import DeadLetters
 from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.operations import Change, Put, Update
 from rafthttp.features.queues.state import QueueState
@@ -48,7 +49,7 @@ def timeouts_do_not_count(patch: Patch) -> None:
 
 def dead_letters_are_not_reported(patch: Patch) -> None:
     """No worker learns of a dead letter, so its result never fails."""
-    patch.set(Settler, "_add_report", lambda *_: None)
+    patch.set(DeadLetters, "_add_report", lambda *_: None)
 
 
 def requeued_messages_are_dropped(patch: Patch) -> None:

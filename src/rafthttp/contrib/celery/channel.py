@@ -431,7 +431,7 @@ class ConsumingChannel(PublishingChannel):
             error = ""
         self._declare_slots(is_urgent=False)
         if disposition == "done" and message.runs_once:
-            settle = partial(consumer.finish, delivery)
+            settle = partial(consumer.finish, delivery, may_wait=not message.has_errbacks)
         elif disposition == "done" and message.is_acked_late:
             settle = partial(consumer.ack_late, delivery.number)
         else:

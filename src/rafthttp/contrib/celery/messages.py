@@ -26,6 +26,7 @@ class KombuMessage(virtual.Message):
         has_begun: whether a worker has begun its task.
         is_acked_late: whether that task has begun, and is acknowledged only after its run.
         runs_once: whether that task has begun, and the cluster will never deliver it again.
+        has_errbacks: whether such a task has error callbacks, which a lost ack could run.
         is_failure_stored: whether its result has failed, so that no worker must store that later.
 
     Raises:
@@ -36,6 +37,7 @@ class KombuMessage(virtual.Message):
     has_begun = False
     is_acked_late = False
     runs_once = False
+    has_errbacks = False
     is_failure_stored = False
 
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:

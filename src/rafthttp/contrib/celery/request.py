@@ -114,6 +114,7 @@ class RequestMixin(_Request):  # type: ignore[misc]
             self.message.is_acked_late = bool(self.task.acks_late)
             if not (self.task.acks_late or self.acknowledged):
                 begin_run(self.message)
+                self.message.has_errbacks = bool(self.errbacks)
                 self._has_open_run = self.message.runs_once
         super().on_accepted(pid, time_accepted)
 

@@ -20,7 +20,10 @@ def describe(queues: dict[str, Any]) -> Iterator[str]:
             f" {queues['unserved']:,} without a consumer."
         )
     if warning := _describe_fullness(queues):
-        yield f"All queues together are {warning}: {_format_size(queues)}."
+        size = _format_size(queues)
+        if warning == _FULL_OF_LETTERS:
+            size = f"{size_text(queues['kept_bytes'])} of {size_text(queues['size_bytes_max'])}"
+        yield f"All queues together are {warning}: {size}."
 
 
 def queue_table(queues: Iterable[dict[str, Any]], *, is_deploying: bool = False) -> Iterator[str]:

@@ -126,6 +126,16 @@ async def test_another_change_takes_the_waiting_acks_along_at_once(change):
         assert cluster.sent >= {1, 2, 3}
 
 
+@pytest.mark.parametrize(("may_wait", "settled"), [(True, [[1]]), (False, [[1], [2]])])
+@in_virtual_time
+async def test_the_end_of_a_begun_task_waits_only_if_it_may(may_wait, settled):
+    async with consuming(16, 4) as (cluster, consumer, arrived):
+        for _ in range(2):
+            consumer.finish(await arrived.get(), may_wait=may_wait)
+            await asyncio.sleep(INSTANT)
+        assert cluster.settled == settled
+
+
 @in_virtual_time
 async def test_a_drain_returns_only_when_the_waiting_acks_are_committed():
     async with consuming(16, 4) as (cluster, consumer, _):

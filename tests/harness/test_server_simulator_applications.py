@@ -86,7 +86,7 @@ def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.Mon
 def test_a_call_that_old_servers_do_not_understand_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def unchanged(rules, method, args, kwargs):
+    def unchanged(rules, method, args, kwargs, _size_bytes_max):
         return method.encode(args, kwargs, rules.table)
 
     monkeypatch.setattr(ExactRules, "encode", unchanged)

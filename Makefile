@@ -239,7 +239,7 @@ pictures: $(STAMP)  ## take the pictures of the dashboard in docs/images again (
 	RAFTHTTP_PICTURES=docs/images RAFTHTTP_SKIP_NOTHING=1 $(BIN)/python -m pytest tests/process/operators/test_dashboard.py
 
 interop:  ## build the member in Go (hashicorp/raft), for tests of mixed clusters
-	@command -v $(GO) >/dev/null || { echo "make interop: Go 1.20 or newer is needed" >&2; exit 1; }
+	@command -v $(GO) >/dev/null || { echo "make interop: Go 1.27 or newer is needed" >&2; exit 1; }
 	@# If the build fails, remove the old program, so that the tests do not use it.
 	cd interop/go && $(GO) build -mod=readonly -buildvcs=false -trimpath -o ../../$(INTEROP) . \
 		|| { rm -f ../../$(INTEROP); exit 1; }

@@ -15,7 +15,7 @@ jobs:
   run:
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm  # the script installs Debian's packages
+      image: python:3.14-bookworm  # the script installs Debian's packages
       options: --privileged --init  # tests mount small disks to fill them
     timeout-minutes: 90
     steps:

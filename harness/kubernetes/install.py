@@ -25,7 +25,7 @@ from tools.pins import pip_options
 from tools.pythons import install_from_conda_forge
 
 _CONTROL_PLANE = ("kubernetes-server=1.34", "kubernetes-client=1.34", "etcd", HELM_PACKAGE)
-_PYTHON_VERSION = "3.13"  # as in deploy/kubernetes/Dockerfile
+_PYTHON_VERSION = "3.15"  # as in deploy/kubernetes/Dockerfile
 _EXTRAS = ("server", "speed", "celery", "django")
 _SOURCES_BY_TOOL = {
     "micromamba": "conda-forge",

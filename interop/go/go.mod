@@ -1,11 +1,11 @@
 module rafthttp-interop
 
-go 1.20
+go 1.27
 
 require (
 	github.com/CanonicalLtd/raft-http v0.0.0-20190521185906-c97137f04506
 	github.com/CanonicalLtd/raft-membership v0.0.0-20180413133340-3846634b0164
-	github.com/hashicorp/go-hclog v1.6.2
+	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 )

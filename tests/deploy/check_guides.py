@@ -482,10 +482,10 @@ def assert_tasks_run_in_container(host):
 def compose_project(host):
     host.append("/image/packages/app/tasks.py", CELERY_TASKS)
     host.append("/image/packages/app/reader.py", CACHE_READER)
-    host.append("/image/Dockerfile", "FROM python:3.13-slim\nCOPY packages /\nWORKDIR /app\n")
+    host.append("/image/Dockerfile", "FROM python:3.15-slim\nCOPY packages /\nWORKDIR /app\n")
     host.run("""
         systemctl start docker
-        docker import /python.tar python:3.13-slim
+        docker import /python.tar python:3.15-slim
         docker build --tag shop /image
     """)
     run_in_project(host, commands_of(block(COMPOSE, "compose config")))

@@ -35,7 +35,7 @@ case "$call" in
     "$FAILING") exit 1 ;;
     "$NOISY") echo "Exception ignored in a thread" ;;
     *wide-parts) echo "the wide parts" ;;
-    "go env GOVERSION") echo go1.26 ;;
+    "go env GOVERSION") echo go1.27.5 ;;
     *"tools.pythons optimized") echo python3 ;;
     *tools.pythons*) echo "python$3" ;;
 esac

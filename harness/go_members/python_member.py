@@ -51,7 +51,9 @@ def _options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     for field in fields(Config):
         value = getattr(defaults, field.name)
         flag = "--" + field.name.replace("_", "-")
-        if isinstance(value, bool):
+        if flag.startswith("--no-"):  # it is off by default, and argparse cannot negate it
+            parser.add_argument(flag, action="store_true")
+        elif isinstance(value, bool):
             parser.add_argument(flag, action=argparse.BooleanOptionalAction, default=value)
         elif isinstance(value, int | float):
             parser.add_argument(flag, type=type(value), default=value)

@@ -135,9 +135,7 @@ async def test_a_leader_without_the_old_rules_refuses_the_commands_of_old_member
         await nodes.stop(2)
         new = await nodes.start(2, New)
         await new.read()
-        if nodes.leader != 2:
-            leader = nodes.running[nodes.leader].raft
-            await leader.leadership_transfer_to_server(new.id, new.raft.address)
+        await nodes.let_lead(2)
         await until(
             lambda: all(one.leader and one.leader.id == new.id for one in nodes.running.values())
         )

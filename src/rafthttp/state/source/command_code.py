@@ -1,0 +1,206 @@
+"""Find the functions and constants of the application that decide what each command does.
+
+Annotations, marks and imports do not count: the description of a class has its types, and a class
+may move. Neither does the body of a task that a command enqueues.
+"""
+
+from __future__ import annotations
+
+import ast
+import copy
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.state.source.scopes import Scope
+from rafthttp.state.source.syntax import checksum_of
+from rafthttp.state.source.used_code import UsedCode
+
+_OWN_DECORATORS: Final = frozenset({"command", "query", "migration"})
+_SELF: Final = "self."
+"""Stands before a name that the code has looked up on the state machine itself."""
+
+
+class Piece(msgspec.Struct, array_like=True):
+    """A function or an assignment that commands use. Clusters store it.
+
+    Attributes:
+        name: that it defines.
+        checksum: of its source.
+        shape: a checksum that ignores all names, so that no rename changes it.
+        declared: those of its names that belong to a field, an attribute, an argument, a command or
+            a class of the state.
+        parameters: how many it has, or None if it is no function.
+        commands: that use it.
+    """
+
+    name: str
+    checksum: str
+    shape: str
+    declared: list[str]
+    parameters: int | None
+    commands: list[str]
+
+
+def list_pieces(
+    machine: type,
+    commands: dict[str, Callable[..., Any]],
+    classes: Iterable[type],
+    declared: Collection[str],
+) -> list[Piece]:
+    """Return the pieces of some commands, or raise `NoSourceError`.
+
+    Args:
+        machine: the class of the state machine.
+        commands: the functions, by their names in the log.
+        classes: whose objects are in the state, or in arguments.
+        declared: see `Piece`.
+    """
+    code = _CommandCode(machine, declared)
+    kinds = [machine, *classes]
+    pieces: dict[ast.AST, Piece] = {}
+    for name, function in commands.items():
+        for node in code.collect_for(function, kinds):
+            if node not in pieces:
+                pieces[node] = _describe(node, declared)
+            pieces[node].commands.append(name)
+    return sorted(pieces.values(), key=lambda piece: (piece.name, piece.checksum, piece.commands))
+
+
+class _CommandCode(UsedCode):
+    """Collects the statements of one command after another, and reads each module once."""
+
+    def __init__(self, machine: type, declared: Collection[str]) -> None:
+        super().__init__(machine)
+        self._declared = declared
+        self._stripped: dict[ast.AST, ast.AST] = {}
+
+    def collect_for(self, function: Callable[..., Any], kinds: list[type]) -> set[ast.AST]:
+        self.clear()
+        for kind in kinds:
+            self.add_class(kind, [])
+        self.add_function(function)
+        return self.collect()
+
+    def _add(self, scope: Scope, node: ast.AST) -> None:
+        is_declaration = (
+            isinstance(scope.node, ast.ClassDef)
+            and isinstance(node, ast.AnnAssign)
+            and (node.value is None or _name_of(node) in self._declared)
+        )
+        if is_declaration or _is_task(node):
+            return
+        if node not in self._stripped:
+            self._stripped[node] = _Stripper().visit(copy.deepcopy(node))
+        stripped = self._stripped[node]
+        if not isinstance(node, ast.expr):  # a base class only leads to further methods
+            self._nodes.add(stripped)
+        is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        local_names = _list_local_names(stripped) if is_function else set()
+        for inner in _walk_without_tasks(stripped):
+            if isinstance(inner, ast.Attribute):
+                self._attributes.add(inner.attr)
+                if _is_self(inner.value):
+                    self._names += [(one, _SELF + inner.attr) for one in self._holders.values()]
+            elif isinstance(inner, ast.Name) and inner.id not in local_names:
+                self._look_up(scope, inner.id)
+
+    def _follow(self, scope: Scope, name: str) -> None:
+        # `orders.get(…)` calls no query `get`.
+        if not any(map(_has_own_decorator, scope.bindings.get(name, ()))):
+            super()._follow(scope, name.removeprefix(_SELF))
+
+
+class _Stripper(ast.NodeTransformer):
+    """Removes from a statement what cannot change the effect of a command."""
+
+    def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
+        if _has_own_decorator(node):  # the description has the defaults of its arguments
+            node.args.defaults = []
+            node.args.kw_defaults = []
+        node.decorator_list = [one for one in node.decorator_list if not _is_own_decorator(one)]
+        node.returns = None
+        return self.generic_visit(node)
+
+    def visit_arg(self, node: ast.arg) -> ast.AST:
+        return ast.arg(node.arg)
+
+    def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST | None:
+        return ast.Assign([node.target], self.visit(node.value)) if node.value else None
+
+    def visit_Import(self, _: ast.Import) -> None:
+        return None
+
+    def visit_ImportFrom(self, _: ast.ImportFrom) -> None:
+        return None
+
+
+def _describe(node: ast.AST, declared: Collection[str]) -> Piece:
+    name = _name_of(node)
+    unnamed = copy.deepcopy(node)
+    parameters = None
+    if isinstance(unnamed, ast.FunctionDef | ast.AsyncFunctionDef):
+        unnamed.name = ""
+        parameters = sum(isinstance(inner, ast.arg) for inner in ast.walk(unnamed.args))
+    checksum = checksum_of(unnamed)
+    names = _erase_names(unnamed)
+    own_declared = sorted(one for one in names if one in declared)
+    return Piece(name, checksum, checksum_of(unnamed), own_declared, parameters, [])
+
+
+def _erase_names(node: ast.AST) -> set[str]:
+    """Replace each name in a statement, also in a text such as a key. Return the names."""
+    names = set()
+    for inner in ast.walk(node):
+        for field in ("id", "attr", "arg", "value"):
+            name = getattr(inner, field, None)
+            if isinstance(name, str) and name.isidentifier():
+                names.add(name)
+                setattr(inner, field, "_")
+    return names
+
+
+def _name_of(node: ast.AST) -> str:
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+        return node.name
+    return next((inner.id for inner in ast.walk(node) if isinstance(inner, ast.Name)), "")
+
+
+def _list_local_names(function: ast.AST) -> set[str]:
+    nodes = list(ast.walk(function))
+    stored = {one.id for one in nodes if isinstance(one, ast.Name) and type(one.ctx) is ast.Store}
+    return stored | {one.arg for one in nodes if isinstance(one, ast.arg)}
+
+
+def _walk_without_tasks(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the nodes of a statement, except those that name the task of an `enqueue`."""
+    waiting = [node]
+    for inner in waiting:
+        yield inner
+        children = list(ast.iter_child_nodes(inner))
+        if isinstance(inner, ast.Call) and _last_name(inner) == "enqueue" and inner.args:
+            children.remove(inner.args[0])
+        waiting += children
+
+
+def _last_name(node: ast.AST) -> str:
+    """Return `c` for `c`, `a.b.c` and `a.c(…)`."""
+    named = node.func if isinstance(node, ast.Call) else node
+    return named.attr if isinstance(named, ast.Attribute) else getattr(named, "id", "")
+
+
+def _is_self(node: ast.AST) -> bool:
+    return _last_name(node) in ("self", "super")
+
+
+def _is_own_decorator(node: ast.AST) -> bool:
+    return _last_name(node) in _OWN_DECORATORS
+
+
+def _has_own_decorator(node: ast.AST) -> bool:
+    return any(map(_is_own_decorator, getattr(node, "decorator_list", ())))
+
+
+def _is_task(node: ast.AST) -> bool:
+    return any(_last_name(one) == "task" for one in getattr(node, "decorator_list", ()))

@@ -1,0 +1,213 @@
+"""A command whose code changes needs a higher `version`. What changes no command needs none."""
+
+import importlib
+import itertools
+import sys
+
+import pytest
+
+from harness.state.typed_members import Members
+from rafthttp import ReplicaFailedError
+from rafthttp.kv.state import KeyValues
+from rafthttp.state.encoding.schema import sources_differ
+
+MODELS = """
+from dataclasses import dataclass
+from typing import Annotated
+from rafthttp import Removed, Renamed
+
+@dataclass
+class Order:
+    name: str
+    price: int
+    fax: str = ""
+
+    def with_tax(self):
+        return self.price * 2
+"""
+SHOP = """
+from typing import Annotated
+from rafthttp import Removed, Renamed, StateMachine, command, query
+from PACKAGE.models import Order
+
+LIMIT = 5
+
+def order():
+    return "a view with the name of a variable"
+
+def send_mail(name):
+    return "the mail"
+
+class Shop(StateMachine):
+    orders: dict[str, Order]
+    total: int
+
+    def check(self, price):
+        assert price < LIMIT
+
+    @command
+    def place(self, name: str, price: int) -> None:
+        self.check(price)
+        order = Order(name=name, price=price)
+        order.fax = "none"
+        self.orders[name] = order
+        self.total += order.with_tax()
+
+    @command
+    def remind(self, name: str) -> None:
+        self.check(1)
+        if self.orders.get(name):
+            self.enqueue(send_mail, name)
+
+    @command
+    def place_free(self, name: str) -> None:
+        self.place(name, 0)
+
+    @query
+    def get(self) -> int:
+        return self.total
+"""
+
+RENAMED_FIELD = [
+    ("orders: dict[str, Order]", "sales: Annotated[dict[str, Order], Renamed('orders')]"),
+    ("self.orders", "self.sales"),
+]
+REMOVED_ATTRIBUTE = [
+    ('fax: str = ""', 'fax: Annotated[str, Removed(dropped=True)] = ""'),
+    ('        order.fax = "none"\n', ""),
+]
+NEW_ARGUMENT = [
+    ("name: str, price: int) ->", "name: str, price: int, discount: int = 0) ->"),
+    ("self.check(price)", "self.check(price, discount)"),
+    ("check(self, price)", "check(self, price, off=0)"),
+    ("price < LIMIT", "price - off < LIMIT"),
+]
+LIMIT = [("LIMIT = 5", "LIMIT = 6")]
+TAX = [("price * 2", "price * 3")]
+
+NO_EDITS = {
+    "a comment": [("        self.check(1)", "        # why\n        self.check(1)")],
+    "a docstring": [("        self.check(1)", "        'Why.'\n        self.check(1)")],
+    "formatting": [("(name=name, price=price)", "(\n            name=name, price=price,\n)")],
+    "an annotation of a helper": [("check(self, price)", "check(self, price: int) -> None")],
+    "a moved class": [("from PACKAGE.models import Order", MODELS)],
+    "a renamed class": [("Order", "Purchase")],
+    "a renamed field": RENAMED_FIELD,
+    "a renamed attribute": [
+        ("    price: int\n", "    cost: Annotated[int, Renamed('price')]\n"),
+        ("self.price", "self.cost"),
+        ("price=price", "cost=price"),
+    ],
+    "a renamed command that another calls": [
+        ("@command\n    def place(", "@command(name='place')\n    def sell("),
+        ("self.place(", "self.sell("),
+    ],
+    "a removed attribute": REMOVED_ATTRIBUTE,
+    "a new argument, also of a shared helper": NEW_ARGUMENT,
+    "a new attribute": [('    fax: str = ""\n', '    fax: str = ""\n    is_paid: bool = False\n')],
+    "a new command": [("    @query", "    @command\n    def pop(self) -> None: ...\n    @query")],
+    "a query with the name of a method of dict": [("return self.total", "return -self.total")],
+    "a view": [("a view with", "another view with")],
+    "a task": [("the mail", "another mail")],
+}
+EDITS = {
+    "a body": ([("Order(name=name", "Order(name=name.upper()")], r"Shop.place\(\) and of 1 more"),
+    "another attribute": ([("order.fax = ", "order.name = ")], r"Shop.place\(\)"),
+    "a constant": (LIMIT, "in `LIMIT`"),
+    "a helper": ([("price < LIMIT", "price <= LIMIT")], "in `check`"),
+    "a method in another module": (TAX, "in `with_tax`"),
+    "another task": ([("enqueue(send_mail", "enqueue(order")], r"Shop.remind\(\) has"),
+    "a body beside a rename": ([*RENAMED_FIELD, ("total += ", "total -= ")], r"Shop.place\(\)"),
+    "a method beside a removal": (REMOVED_ATTRIBUTE + TAX, "in `with_tax`"),
+    "a constant beside a new argument": (NEW_ARGUMENT + LIMIT, "in `LIMIT`"),
+    "a method beside a new argument": (NEW_ARGUMENT + TAX, "in `with_tax`"),
+}
+
+
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    """Returns a function that imports the shop with some replacements in its files."""
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    numbers = itertools.count()
+
+    def load(*replacements):
+        package = tmp_path / f"edited_shop{next(numbers)}"
+        package.mkdir()
+        files = {"__init__": "", "models": MODELS, "shop": SHOP}
+        for old, new in replacements:
+            assert any(old in text for text in files.values()), old
+            files = {name: text.replace(old, new) for name, text in files.items()}
+        for name, text in files.items():
+            (package / f"{name}.py").write_text(text.replace("PACKAGE", package.name))
+        importlib.invalidate_caches()
+        return importlib.import_module(f"{package.name}.shop").Shop
+
+    yield load
+    for name in [name for name in sys.modules if name.startswith("edited_shop")]:
+        del sys.modules[name]
+
+
+def replay_with(first, second):
+    """Return the state that the second class has after a command that the first has logged."""
+    members = Members(first)
+    members.deploy(second)
+    logged = Members(first)
+    logged.call(first.place, "ann", 4)
+    members.first.fsm.apply(logged.log[-1])
+    return members.first.fsm.application
+
+
+@pytest.mark.parametrize("change", NO_EDITS)
+def test_a_release_without_an_edit_replays_the_earlier_commands(release, change):
+    assert replay_with(release(), release(*NO_EDITS[change])).total == 8
+
+
+@pytest.mark.parametrize("change", EDITS)
+def test_an_edit_under_the_same_version_replays_nothing_and_is_named(release, change):
+    replacements, named = EDITS[change]
+    with pytest.raises(ReplicaFailedError, match=named) as raised:
+        replay_with(release(), release(*replacements))
+    assert "`version = 2` and `oldest = 1`" in str(raised.value)
+    assert "`version = 2` without `oldest`" in str(raised.value)
+
+
+def test_an_edit_that_is_declared_to_do_the_same_rolls(release):
+    declared = ("    total: int\n", "    total: int\n    version = 2\n    oldest = 1\n")
+    assert (
+        replay_with(release(), release(declared, ("self.price * 2", "2 * self.price"))).total == 8
+    )
+
+
+def test_an_edit_with_nothing_to_replay_becomes_active_and_is_then_the_measure(release):
+    first, edited = release(), release(*TAX)
+    members = Members(first)
+    members.call(first.place, "ann", 4)
+    members.deploy(edited)
+    members.activate()
+    members.call(edited.place, "bob", 1)
+    assert members.first.fsm.application.total == 4 * 2 + 1 * 3
+    members.deploy(first)
+    assert members.first.fsm.rules.is_too_old
+
+
+def test_members_tell_an_edit_from_the_same_code_and_from_code_without_source(release):
+    first, same, edited = (Members(release(*one)).first.fsm for one in ([], [], TAX))
+    assert sources_differ(first.source, edited.source)
+    assert not sources_differ(first.source, same.source, ":", "")
+
+
+def test_the_librarys_own_classes_are_not_checked():
+    assert Members(KeyValues).first.fsm.application._definition.command_pieces == []
+
+
+def test_the_stored_checksums_are_the_same_with_every_python(release):
+    pieces = Members(release()).first.fsm.application._definition.command_pieces
+    assert [(piece.name, piece.checksum, piece.shape) for piece in pieces] == [
+        ("LIMIT", "ed623f51b6a2cd54", "2ae28dd6f7d5fd9e"),
+        ("check", "3499bcb62ab47703", "f2a1b9cd735fef21"),
+        ("place", "4825ad5b98caddd4", "5874afdd1436adaa"),
+        ("place_free", "0e2eea8b2800f856", "f8710a541d32acec"),
+        ("remind", "e1cdb0c012671bf4", "d8ad313add377a96"),
+        ("with_tax", "8dd3acc4d1da41db", "7d139d1d66161abd"),
+    ]

@@ -18,11 +18,11 @@ from harness.servers.typed_nodes import Empty
 from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import LockLostError, Node
+from rafthttp.features.drained_runs import list_job_runs
 from rafthttp.features.jobs import call as job_call
 from rafthttp.features.jobs import jobs, schedules
 from rafthttp.features.jobs import runner as job_runner
 from rafthttp.features.locks import keeper as lock_keeper
-from rafthttp.member.releases.runs import list_job_runs
 
 
 @pytest.fixture(autouse=True)

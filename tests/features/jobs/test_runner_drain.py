@@ -6,8 +6,8 @@ import pytest
 
 from harness.queues.paused_cluster import begin_drain, end_drain, simulated_shops
 from harness.state.paused_shops import CentShop, EuroShop
+from rafthttp.features.drained_runs import list_job_runs
 from rafthttp.features.jobs.runner import JobRunner
-from rafthttp.member.releases.runs import list_job_runs
 
 pytestmark = pytest.mark.slow
 

@@ -9,11 +9,11 @@ import pytest
 from harness.queues.paused_cluster import begin_drain, end_drain, end_pause, simulated_shops
 from harness.state.paused_shops import CentShop, EuroShop, Price
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.drained_runs import list_task_runs
 from rafthttp.features.queues import calls, unserved
 from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.report import summarize_queues
 from rafthttp.features.queues.terminal import describe
-from rafthttp.member.releases.runs import list_task_runs
 
 pytestmark = pytest.mark.slow
 

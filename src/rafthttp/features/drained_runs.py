@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.feature import shortened
 from rafthttp.features.jobs.job import LOCK_PREFIX
-from rafthttp.features.jobs.state import Attempt
+from rafthttp.features.jobs.state import Attempt, Runs
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
+from rafthttp.features.queues.state import QueueState
 
 _MESSAGES_NAMED_MAX: Final = 5
 """The text for one task in one process has the numbers of this many messages."""
 
 
-def list_task_runs(state: ClusterState) -> list[str]:
+def list_task_runs(state: QueueState) -> list[str]:
     """Return words for each `@node.task` that runs in a process, with its messages.
 
     A process prefetches no such message, so each one that it holds has begun, or is on its way
@@ -36,7 +36,7 @@ def list_task_runs(state: ClusterState) -> list[str]:
     return sorted(runs)
 
 
-def list_job_runs(state: ClusterState, *, has_schedule: bool) -> list[str]:
+def list_job_runs(state: Runs, *, has_schedule: bool) -> list[str]:
     """Return words for each job that runs: those with a schedule, or those that always run."""
     return sorted(
         _name_job(state, job, attempt)
@@ -58,44 +58,46 @@ class _SeenTask(NamedTuple):
 
 
 class SeenRuns:
-    """The runs that a leader has seen in one drain. It finds those that have lost their process.
+    """The runs that one copy has seen in one drain. It finds those that have lost their process.
 
     The state alone does not say whether that has happened during the drain, or long before.
     """
 
-    def __init__(self, drain_index: int) -> None:
+    def __init__(self, queues: QueueState, jobs: Runs, drain_index: int) -> None:
+        self._queues = queues
+        self._jobs = jobs
         self.drain_index = drain_index
         self._tasks: dict[int, _SeenTask] = {}
         self._job_fences: dict[str, int] = {}
 
-    def note(self, state: ClusterState) -> None:
+    def note(self) -> None:
         """Remember the tasks, and the jobs with a schedule, that run now."""
-        for consumer in state.consumers.values():
-            process = state.claims[consumer.fence].owner
+        for consumer in self._queues.consumers.values():
+            process = self._queues.claims[consumer.fence].owner
             for message in consumer.held.values():
                 if message.queue.startswith(QUEUE_PREFIX):
                     self._tasks[message.number] = _SeenTask(
                         message.queue, process, message.attempts, message.losses, message.error
                     )
-        for job, attempt in state.attempts.items():
-            if attempt.due is not None and state.is_held(job, attempt.fence):
+        for job, attempt in self._jobs.attempts.items():
+            if attempt.due is not None and self._jobs.is_held(job, attempt.fence):
                 self._job_fences[job] = attempt.fence
 
-    def list_lost(self, state: ClusterState) -> list[str]:
+    def list_lost(self) -> list[str]:
         """Return words for each run whose lease has ended before the run has."""
-        return sorted([*self._name_lost_jobs(state), *self._name_lost_tasks(state)])
+        return sorted([*self._name_lost_jobs(), *self._name_lost_tasks()])
 
-    def _name_lost_jobs(self, state: ClusterState) -> Iterator[str]:
+    def _name_lost_jobs(self) -> Iterator[str]:
         for job, fence in self._job_fences.items():
-            attempt = state.attempts[job]
-            if attempt.ending is None and not state.is_held(job, fence):
-                yield _name_job(state, job, attempt)
+            attempt = self._jobs.attempts[job]
+            if attempt.ending is None and not self._jobs.is_held(job, fence):
+                yield _name_job(self._jobs, job, attempt)
 
-    def _name_lost_tasks(self, state: ClusterState) -> Iterator[str]:
+    def _name_lost_tasks(self) -> Iterator[str]:
         for number, seen in self._tasks.items():
-            queue = state.message_queues.get(seen.queue)
+            queue = self._queues.message_queues.get(seen.queue)
             waiting = None if queue is None else queue.waiting.get(number)
-            message = waiting or state.dead_letters.get(number)
+            message = waiting or self._queues.dead_letters.get(number)
             if message is None or message.attempts != seen.attempts:
                 continue  # it runs, is done, or has failed by itself
             # A process that was stopping leaves an error, but counts no loss.
@@ -105,7 +107,7 @@ class SeenRuns:
                 yield words if waiting else f"{words} (now a dead letter)"
 
 
-def _name_job(state: ClusterState, job: str, attempt: Attempt) -> str:
+def _name_job(state: Runs, job: str, attempt: Attempt) -> str:
     words = f"the job {job.removeprefix(LOCK_PREFIX)} on {shortened(attempt.member)}"
     if attempt.due is None or attempt.ending is not None:
         return words

@@ -202,6 +202,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
         is_retiring: whether a task worker needs a successor, because a task hangs in it.
         member_changes: see `WorkerParts`.
         warning: what a member has found when it tried its code, for `rafthttp reload`.
+        why_inactive: see `CopyGuard`. `rafthttp reload` waits until it is None.
         worker_failure: the `Hello.start_up_failure` of a worker that has started since the reload.
         last_advice: the end of `failure`, if no other advice may follow it. See `Refusal`.
     """
@@ -227,5 +228,6 @@ class ProcessReport(msgspec.Struct, frozen=True):
     is_retiring: bool = False
     member_changes: int = 0
     warning: str | None = None
+    why_inactive: str | None = None
     worker_failure: str | None = None
     last_advice: str = ""

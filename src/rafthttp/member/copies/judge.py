@@ -51,6 +51,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from rafthttp.member.copies.guard import REPAIR_ADVICE
+from rafthttp.member.copies.polling import Poll
 from rafthttp.member.copies.reports import (
     Ask,
     CopyCondition,
@@ -62,7 +63,7 @@ from rafthttp.member.copies.reports import (
 from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, successor_ranks
 from rafthttp.raft.support.log_limit import LogLimit
-from rafthttp.raft.types import Index, ServerID
+from rafthttp.raft.types import Index, Server, ServerID
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 
@@ -404,18 +405,45 @@ class Judge:
             return
         if not is_withheld and time.monotonic() < self._transfer_at:
             return
+        has_majority = candidates[0].id in prevailing
+        await self._transfer_leadership(
+            candidates,
+            "the state of most members" if has_majority else "a usable copy of the state",
+        )
+
+    async def give_way_if_too_old(self, poll: Poll) -> bool:
+        """Let a voter with the active release lead, if this member would refuse its commands.
+
+        Returns:
+            Whether the leadership was passed on.
+
+        Raises:
+            RaftError: the transfer has failed.
+        """
+        fsm = self._fsm
+        if not fsm.rules.is_too_old or fsm.is_paused or time.monotonic() < self._transfer_at:
+            return False
+        configuration = self._raft.get_configuration().configuration
+        candidates = [
+            member
+            for member, report in poll.items()
+            if report is not None and report.applies_commands and not report.is_withheld
+            if configuration.has_vote(member.id)
+        ]
+        if candidates:
+            await self._transfer_leadership(candidates, "the active release")
+        return bool(candidates)
+
+    async def _transfer_leadership(self, candidates: list[Server], advantage: str) -> None:
+        """Pass on the leadership to the best of some voters. The log names what they have."""
+        raft = self._raft
         self._transfer_at = time.monotonic() + _RETRY_SECONDS
         ranks = successor_ranks(raft)
         best_rank = min(ranks.get(voter.id, 0) for voter in candidates)
         best = [voter for voter in candidates if ranks.get(voter.id, 0) == best_rank]
         target = random.choice(best)  # noqa: S311 - no secret
         _log.warning(
-            "%s: transferring leadership to %s, which has %s",
-            raft.id,
-            target.id,
-            "the state of most members"
-            if target.id in prevailing
-            else "a usable copy of the state",
+            "%s: transferring leadership to %s, which has %s", raft.id, target.id, advantage
         )
         await raft.leadership_transfer_to_server(target.id, target.address)
 

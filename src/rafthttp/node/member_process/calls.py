@@ -79,11 +79,6 @@ async def _ask_for_release(parts: NodeParts, question: WorkerQuestion) -> None:
     await parts.agreement.hold.ask_for_release(question.seconds or 0.0)
 
 
-async def _hold_read(parts: NodeParts, question: WorkerQuestion) -> None:
-    assert parts.agreement is not None, "a node with an FSM has no member process"
-    await parts.agreement.reads.wait(question.seconds or 0.0)
-
-
 async def _use_feature(parts: NodeParts, question: WorkerQuestion) -> str:
     kind_name, encoded = question.reports[questions.USE]
     for feature in _list_features(parts):
@@ -109,7 +104,6 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _collect_metrics,
     questions.RELEASE: _ask_for_release,
-    questions.HOLD_READ: _hold_read,
     questions.USE: _use_feature,
     OUTAGE: lambda parts, question: parts.monitor.outage(question.reports.get(OUTAGE)),
 }

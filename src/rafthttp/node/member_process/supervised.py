@@ -31,6 +31,7 @@ from rafthttp.node.member_process.member import TICK_SECONDS, HostMember
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.raft import is_only_voter
 from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.support.frames import receive_frame
 
@@ -176,8 +177,15 @@ class SupervisedMember(HostMember):
         return super()._list_addresses() if self._port is None else self._port.list_addresses()
 
     def _report_start(self) -> None:
-        self._control.send_report(is_serving=True)
+        self._control.send_report(is_serving=True, why_inactive=self._why_inactive())
         super()._report_start()
+
+    def _why_inactive(self) -> str | None:
+        """Return why a deployment must not go on to the next host yet, or None."""
+        parts = self._node.process.runner.running
+        if parts is None or parts.copy is None or is_only_voter(parts.raft):
+            return None
+        return parts.copy.guard.why_inactive()
 
     # -- the supervisor
 
@@ -199,6 +207,8 @@ class SupervisedMember(HostMember):
             has_new_workers = self._first_use.has_new_workers(self._workers.values())
             if has_new_workers != self._control.report.has_new_workers:
                 self._control.send_report(has_new_workers=has_new_workers)
+            if (why_inactive := self._why_inactive()) != self._control.report.why_inactive:
+                self._control.send_report(why_inactive=why_inactive)
             jobs_in_workers = await self._start_or_stop_jobs(jobs_in_workers)
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_SECONDS):

@@ -2,7 +2,8 @@
 
 A signal has no answer, and systemd takes a reload for failed only if its `ExecReload=` fails or
 times out. Each connection is one request. The answer is why the reload has failed, or nil. A
-second message has a warning, or nil.
+second message has a warning, or nil. A third says why the new member waits for a pause, or is nil.
+If it waits, a fourth follows when it no longer does (nil), or when the time is over (the cause).
 
 There is one socket in /tmp, for a shell, and one in the `RuntimeDirectory=` of a unit: from
 systemd 257 on, `DynamicUser=` gives each command of the unit a /tmp of its own.
@@ -14,7 +15,7 @@ import asyncio
 import logging
 import os
 import socket
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -31,17 +32,31 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _POLL_SECONDS: Final = 1.0
 """The supervisor checks this often whether a cleaner of temporary files has removed a socket."""
 
-_Reload = Callable[[], Awaitable[bytes]]
+_PAUSE_SECONDS_MAX: Final = 300.0
+"""A reload waits this long for a forgotten pause. The systemd unit allows it twice as long."""
+
+_Reload = Callable[[], AsyncIterator[str | None]]
 
 
 async def serve_reloads(
-    reload: Callable[[], Awaitable[str | None]], warning: Callable[[], str | None] = lambda: None
+    reload: Callable[[], Awaitable[str | None]],
+    warning: Callable[[], str | None] = lambda: None,
+    why_inactive: Callable[[], str | None] = lambda: None,
 ) -> None:
-    """Answer each request with the result of `reload`, and any warning, until cancelled."""
+    """Answer each request with the result of `reload`, and what follows it, until cancelled."""
 
-    async def answer() -> bytes:
+    async def answer() -> AsyncIterator[str | None]:
         failure = await reload()
-        return framed((failure,)) + framed((None if failure else warning(),))
+        yield failure
+        yield None if failure else warning()
+        cause = None if failure else why_inactive()
+        yield cause
+        if cause is not None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_PAUSE_SECONDS_MAX):
+                    while why_inactive() is not None:  # noqa: ASYNC110 - reports come each second
+                        await asyncio.sleep(_POLL_SECONDS)
+            yield why_inactive()
 
     async with asyncio.TaskGroup() as tasks:
         for path in _socket_paths(os.getpid()):
@@ -68,9 +83,9 @@ async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup)
 async def _answer_request(sock: socket.socket, reload: _Reload) -> None:
     """Reload, and send the caller the answer."""
     with sock:
-        answer = await reload()
-        with suppress(OSError):  # the caller has not waited
-            await asyncio.get_running_loop().sock_sendall(sock, answer)
+        async for message in reload():
+            with suppress(OSError):  # the caller has not waited
+                await asyncio.get_running_loop().sock_sendall(sock, framed((message,)))
 
 
 @contextmanager
@@ -117,11 +132,17 @@ def request_reload(pid: int, warn: Callable[[str], object] = lambda _: None) -> 
             except OSError:
                 continue
             (failure,) = read_frame(sock, tuple[str | None])
-            with suppress(ConnectionError):
+            cause = None
+            with suppress(ConnectionError):  # an earlier release sends fewer messages
                 (warning,) = read_frame(sock, tuple[str | None])
                 if warning is not None:
                     warn(warning)
-            return failure
+                (cause,) = read_frame(sock, tuple[str | None])
+            if cause is None:
+                return failure
+            warn(f"Waiting up to {_PAUSE_SECONDS_MAX:g} s, because {cause}")
+            (cause,) = read_frame(sock, tuple[str | None])
+            return None if cause is None else f"the member has the new code, but {cause}"
     raise ConfigError(
         f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
         " Give the id of that command, as its user and with its /tmp; under systemd, use"

@@ -160,7 +160,9 @@ class _MemberSupervisor:
         """
         keeping = start_task(self._keeper.run())
         waiting = start_task(self._wait_for_member())
-        reloads = serve_reloads(self._reload, lambda: self._keeper.reload_warning)
+        reloads = serve_reloads(
+            self._reload, lambda: self._keeper.reload_warning, lambda: self._keeper.why_inactive
+        )
         self._tasks.start("answers requests to reload", reloads)
         try:
             await _wait_for_first(keeping, waiting, self._stop_signal)

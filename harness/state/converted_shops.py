@@ -34,8 +34,8 @@ def join(first, last):
     return f"{first} {last}".strip()
 
 
-Price = Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)]
-Name = Annotated[str, Removed(into=("first", "last"), convert=split, back=join)]
+Price = Annotated[Decimal, Was(int, convert=to_euros)]
+Name = Annotated[str, Removed(into=("first", "last"), convert=split)]
 
 
 def _declare(price, texts, *bases, **keywords):

@@ -43,7 +43,7 @@ class MarkedOrder:
 
     customer: Annotated[str, Renamed("name")]
     price: Annotated[Decimal, Was(int)]
-    fax: Annotated[str, Removed] = ""
+    fax: Annotated[str, Removed(dropped=True)] = ""
 
 
 class MarkedShop(StateMachine):
@@ -52,7 +52,7 @@ class MarkedShop(StateMachine):
     version = 2
     orders: Annotated[dict[int, MarkedOrder], Renamed("items")]
     total: Annotated[Decimal, Was(int)] = Decimal(0)
-    coupons: Annotated[list[str], Removed]
+    coupons: Annotated[list[str], Removed(dropped=True)]
     by_customer: dict[str, list[int]]
 
     @command(name="add")
@@ -60,7 +60,7 @@ class MarkedShop(StateMachine):
         self,
         customer: Annotated[str, Renamed("name")],
         price: int,
-        fax: Annotated[str, Removed] = "",
+        fax: Annotated[str, Removed(dropped=True)] = "",
     ) -> int:
         """Store an order, and return its number."""
         number = len(self.orders)
@@ -100,9 +100,10 @@ class CleanOrder:
 
 
 class CleanShop(StateMachine, migrated=2):
-    """The third release."""
+    """The third release. It edits a command, which still does the same."""
 
-    version = 2
+    version = 3
+    oldest = 2
     orders: dict[int, CleanOrder]
     total: Decimal = Decimal(0)
     by_customer: dict[str, list[int]]

@@ -23,19 +23,14 @@ def to_euros(cents: int) -> Decimal:
     return Decimal(cents) / 100
 
 
-def to_cents(euros: Decimal) -> int:
-    """Convert a price back. This drops a fraction of a cent."""
-    return int(euros * 100)
-
-
 def split(name: str) -> tuple[str, str]:
     """Split a name, or raise `ValueError` for a single word."""
     first, last = name.rsplit(" ", 1) if name else ("", "")
     return first, last
 
 
-Price = Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)]
-Name = Annotated[str, Removed(into=("first", "last"), convert=split, back="{} {}".format)]
+Price = Annotated[Decimal, Was(int, convert=to_euros)]
+Name = Annotated[str, Removed(into=("first", "last"), convert=split)]
 
 
 class Release(NamedTuple):
@@ -97,7 +92,7 @@ def _declare_shop(number: int, guest_type: Any, price_type: Any) -> Any:
 
             @command
             def greet(self, name: Name = "", first: str = "", last: str = "") -> str:
-                return name or f"{last}, {first}"
+                return f"{last}, {first}"
 
         else:
 

@@ -1,13 +1,17 @@
 """The code for old data is loaded only where they are met, and a copy stops if that fails."""
 
 import sys
+from decimal import Decimal
+from typing import Annotated
 
 import pytest
 
 from harness.processes.program import Program
+from harness.state.converted_shops import shop_of, to_euros
 from harness.state.format1_writer import encode_call
 from harness.state.typed_members import Member, Members
-from rafthttp import ReplicaFailedError, StateMachine, command
+from rafthttp import ReplicaFailedError, StateMachine, Was, command
+from rafthttp.state.builtin.versions import AGES_SINCE
 
 NEW_CLUSTER = """
 import asyncio, sys
@@ -62,3 +66,16 @@ def test_a_copy_stops_if_an_installation_has_taken_format_1_away(occasion, monke
         monkeypatch.setitem(sys.modules, f"rafthttp.legacy.format1.{name}", None)
     with pytest.raises(ReplicaFailedError, match="restart the process"):
         meet_format_1()
+
+
+def test_only_a_log_from_before_the_ages_needs_the_imitation_of_an_earlier_release(monkeypatch):
+    monkeypatch.setitem(sys.modules, "rafthttp.legacy.imitation.constructors", None)
+    marked = shop_of(Annotated[Decimal, Was(int, convert=to_euros)], 2)
+    earlier = Members(shop_of(int), library_version=AGES_SINCE - 1)
+    today = Members(shop_of(int))
+
+    today.deploy(marked)
+    today.activate()
+    earlier.deploy(shop_of(int, 2))
+    with pytest.raises(ReplicaFailedError, match="restart the process"):
+        earlier.deploy(marked)

@@ -1,4 +1,4 @@
-"""`open_backup` judges the waiting tasks as the cluster's trial would, and gives its warnings."""
+"""`open_backup` judges the waiting tasks as the cluster's trial would."""
 
 from dataclasses import make_dataclass
 from decimal import Decimal
@@ -60,12 +60,11 @@ def test_it_fails_if_that_task_reads_only_the_new_shape(merge):
         open_backup(machine, backup)
 
 
-def test_it_only_warns_if_the_task_is_not_imported(merge):
-    with pytest.warns(UserWarning, match="the task bill, .* tasks must read both shapes"):
-        assert open_backup(*merge).values[0].contact == "ann, 1"
+def test_it_opens_if_the_task_is_not_imported_since_that_may_read_both_shapes(merge):
+    assert open_backup(*merge).values[0].contact == "ann, 1"
 
 
-def test_a_warning_of_the_trial_points_at_the_callers_line(tmp_path):
+def test_it_fails_if_a_task_has_waited_through_a_change_whose_mark_is_gone(tmp_path):
     shop = Deployment(int)
     shop.enqueue(450, "client")
     shop.release(Annotated[Decimal, Was(int, convert=to_euros)])
@@ -76,7 +75,5 @@ def test_a_warning_of_the_trial_points_at_the_callers_line(tmp_path):
     @node.task
     async def bill(price: as_text) -> None: ...
 
-    with pytest.warns(UserWarning, match="price has a value .* an earlier change") as caught:
+    with pytest.raises(ReplicaFailedError, match=r"waits for the task bill, .* before version 2"):
         open_backup(machine, save(shop, tmp_path))
-
-    assert [warning.filename for warning in caught] == [__file__]

@@ -2,7 +2,7 @@
 
 A *cell* is one choice on each axis of a matrix. Both share their `classes` and `retypings`.
 
-- `cells` compares an old and a new program before the new one is active. `programs` writes the
-  two, and `oracle` compares what they answer and store.
+- `cells` lets a new program take over the state of an old one. `programs` writes the two, and
+  `oracle` compares what they store.
 - `waits` lets a value wait while releases become active, and `wait_oracle` reads it afterwards.
 """

@@ -9,43 +9,35 @@ from harness.state.pairs.sampling import Matrix
 
 ROLES = ("stored", "only returned", "in a union", "its tag changes")
 USES = ("build", "parse", "assign", "compare", "copy", "dump", "wrap", "wrap and dump")
-PLACES = ("command", "query", "task", "subscriber")
-CALLERS = ("old", "new")
+MARKS = ("with version", "without version", "with back")
 
 
 class Cell(NamedTuple):
-    """One pair of programs, and the call that compares them.
+    """One pair of programs, and the command with which the old one fills the state.
 
     Attributes:
         kind: of the class `Order`.
         role: if it is "only returned", no field or command names the class. With "its tag changes",
             the changed attribute is the discriminator of a union.
         change: that the new program makes to it.
-        use: what both programs do with an order. To "wrap" it is to put it into another model.
-        place: where they do that.
-        caller: the release of the process that calls, enqueues or publishes.
+        use: what the command does with an order. To "wrap" it is to put it into another model.
         container: of a retyped value.
         default: of a retyped attribute.
         value: the position of the retyping's value that the caller gives.
+        mark: the keywords of a mark with a converter. Only an earlier raft-http took `back`.
     """
 
     kind: str
     role: str
     change: str
     use: str
-    place: str
-    caller: str
     container: str = "plain"
     default: str = "no default"
     value: int = 0
+    mark: str = "with back"
 
     def __str__(self):
         return "-".join(map(str, self)).replace(" ", "_")
-
-    @property
-    def is_message(self):
-        """Whether the use runs outside of the state machine."""
-        return self.place in ("task", "subscriber")
 
     @property
     def has_union(self):
@@ -64,41 +56,26 @@ class Cell(NamedTuple):
         retyping = RETYPINGS[self.change]
         if self.container == "optional" and "None" in retyping.old + retyping.new:
             return False
-        if retyping.merges and self.caller == "new" and self.value == 0:
-            return False  # no old call stands for it
         if self.role == "its tag changes":
             are_literals = retyping.old.startswith("Literal") and retyping.new.startswith("Literal")
             if not (are_literals and kind.has_discriminator and self.container == "plain"):
                 return False
         if self.default == "no default":
             return True
-        if retyping.merges and self.default in ("converted default", "unused default"):
-            return False  # `back` cannot find the earlier default
         if self.default == "another default" and self.container != "plain":
             return False  # only the mark of a whole attribute names a default
         return self.kind != "typed dictionary" and CONTAINERS[self.container].is_immutable
 
     def list_combinations(self):
         """Return the choices that act together, so that pairs of them are not enough."""
-        use = "" if self.is_message else self.use
-        combinations = [(self.kind, self.change, use)]
-        if not self.is_message:
-            combinations.append((self.change, self.default, self.value, self.caller))
-            combinations.append((self.kind, self.role, use, self.place))
-        return combinations
+        return [
+            (self.kind, self.change, self.mark),
+            (self.change, self.default, self.value, self.mark),
+            (self.change, self.container, self.mark),
+        ]
 
 
 CELLS = Matrix(
     Cell,
-    (
-        CLASSES,
-        ROLES,
-        [*LISTED_CHANGES, *RETYPINGS],
-        USES,
-        PLACES,
-        CALLERS,
-        CONTAINERS,
-        DEFAULTS,
-        (0, 1),
-    ),
+    (CLASSES, ROLES, [*LISTED_CHANGES, *RETYPINGS], USES, CONTAINERS, DEFAULTS, (0, 1), MARKS),
 )

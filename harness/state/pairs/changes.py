@@ -41,8 +41,7 @@ class Change(NamedTuple):
     Attributes:
         old: the active release.
         new: the release that waits for its activation.
-        converted: the attributes that new code must get, from those that old code gets.
-        marked: the attribute that a warning must name, if it is not the first.
+        converted: the attributes after the activation, from those before it.
         migration: the body of a loop over the stored orders, as `order`.
         is_about_default: whether orders are built without the first attribute.
     """
@@ -50,7 +49,6 @@ class Change(NamedTuple):
     old: Side
     new: Side
     converted: str
-    marked: str = ""
     migration: str = ""
     is_about_default: bool = False
 
@@ -58,8 +56,7 @@ class Change(NamedTuple):
 _CENTS = Side(("price: int",), "price=450", "900")
 _SPLIT = """
 def split(name): return name.partition(" ")[::2]
-def join(first, last): return f"{first} {last}".strip()
-Name = Annotated[str, Removed(into=("first", "last"), convert=split, back=join)]
+Name = Annotated[str, Removed(into=("first", "last"), convert=split)]
 """
 _MERGED = 'Annotated[str, Removed(into="contact")] = ""'
 _STATUS = Side(
@@ -79,7 +76,6 @@ LISTED_CHANGES = {
         _CENTS,
         _CENTS._replace(attributes=("price: int", "is_paid: bool = False")),
         "dict(price=price, is_paid=False)",
-        marked="is_paid",
     ),
     "rename": Change(
         _CENTS,
@@ -91,13 +87,12 @@ LISTED_CHANGES = {
         _CENTS._replace(
             attributes=("price: int", 'fax: Annotated[str, Removed(dropped=True)] = ""')
         ),
-        "dict(price=price, fax=fax)",
-        marked="fax",
+        "dict(price=price, fax='')",
     ),
     "type by a migration": Change(
         _CENTS,
         _CENTS._replace(attributes=("price: Annotated[Decimal, Was(int)]",)),
-        "dict(price=price)",
+        "dict(price=Decimal(price))",
         migration="put(order, price=Decimal(get(order, 'price')))",
     ),
     "split": Change(
@@ -113,7 +108,7 @@ LISTED_CHANGES = {
     "merge": Change(
         Side(('name: str = ""', 'fax: str = ""'), "name='Ann'", "'Bo'"),
         Side((f"name: {_MERGED}", f"fax: {_MERGED}", 'contact: str = ""'), "name='Ann'", "'Bo'"),
-        "dict(name=name, fax=fax, contact='')",
+        "dict(name='', fax='', contact=name + fax)",
         migration="put(order, contact=get(order, 'name') + get(order, 'fax'))",
     ),
     "default": Change(
@@ -166,7 +161,11 @@ def build_change(cell):
         "another default": (f" = {old}", f" = {other_new}"),
         "first default": ("", f" = {new}"),
     }[cell.default]
-    named_default = retyping.in_new_program(old) if cell.default == "another default" else ""
+    has_back = cell.mark == "with back"
+    named_default = ""
+    if cell.default == "another default" or (not has_back and cell.container != "tuple"):
+        named_default = retyping.in_new_program(old_default.removeprefix(" = "))
+    version = 2 if cell.mark == "with version" else 0
     return Change(
         Side(
             (f"price: {container.annotation.format(retyping.old)}{old_default}",),
@@ -178,7 +177,7 @@ def build_change(cell):
             (f"price: {container.annotation.format('Price')}{new_default}",),
             f"price={new}",
             other_new,
-            retyping.declare(default=named_default),
+            retyping.declare(default=named_default, version=version, has_back=has_back),
         ),
         f"dict(price={container.converted.format('convert')})",
         is_about_default=cell.default in ("converted default", "another default"),

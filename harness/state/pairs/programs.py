@@ -1,7 +1,7 @@
 """Write the old and the new program of a cell.
 
-The commands and queries of the new program are unchanged, apart from a renamed attribute. Its
-callers, tasks and subscribers have the new shape, as the guide says.
+The commands of the new program are unchanged, apart from a renamed attribute. So it can replay the
+log of an earlier raft-http.
 """
 
 import sys
@@ -31,8 +31,6 @@ Item = {item}
 Stored = {stored}
 {parcel}
 NAMES = {names}
-SAME = {own_same}
-OTHER = {own_other}
 DEFAULTS = dict({defaults})
 
 def get(order, name):
@@ -47,8 +45,6 @@ def given(kind):
 def use(order, same, other):
 {use}
 
-def receive(order: Item) -> None: ...
-
 class Shop(StateMachine):
     version = {version}
     items: list[Stored]
@@ -60,10 +56,6 @@ class Shop(StateMachine):
 
     @query
     def find(self) -> Item | None: ...
-
-    @query
-    def look(self) -> {result}:
-        return use({first}, {same}, {other})
 
     @command
     def act(self) -> {stored_result}:
@@ -114,15 +106,12 @@ def write_program(cell, *, is_new):
         stored="Item" if is_stored else "Kept",
         parcel=_PARCEL if cell.use.startswith("wrap") else "",
         names=side.names,
-        own_same=side.first_value,
-        own_other=side.other,
         defaults=", ".join(_list_defaults(side)),
         is_kept=not is_stored,
         copy=kind.copy,
         given=side.given,
         use=textwrap.indent(_write_use(cell, name), "    "),
         version=2 if is_new else 1,
-        result=_RESULTS.get(cell.use, "Item"),
         stored_result=_RESULTS.get(cell.use, "Stored"),
         first=first,
         same=change.old.first_value,

@@ -30,12 +30,13 @@ class Retyping(NamedTuple):
     earlier: str = ""
     merges: bool = False
 
-    def declare(self, *, has_annotations=False, default=""):
+    def declare(self, *, has_annotations=False, default="", version=0, has_back=False):
         """Return the declarations of the new program. `Price` is its type with the mark."""
         earlier = self.earlier or self.old
         old = f"old: {earlier}" if has_annotations else "old"
         result = f" -> {self.new}" if has_annotations else ""
-        keywords = ", back=back" if self.back else ""
+        keywords = ", back=back" if self.back and has_back else ""
+        keywords += f", version={version}" if version else ""
         keywords += f", default={default}" if default else ""
         return (
             f"{self.new_classes}\n"

@@ -40,16 +40,6 @@ def list_names_and_texts(code: CodeType) -> Iterator[str]:
             yield constant
 
 
-def list_imports(code: CodeType) -> Iterator[str]:
-    """Yield the modules that a function and its inner functions import."""
-    for instruction in dis.get_instructions(code):
-        if instruction.opname == "IMPORT_NAME":
-            yield instruction.argval
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from list_imports(constant)
-
-
 def find_assigned_variable(frame: FrameType) -> str:
     """Return the variable that the running statement of a module assigns to, or nothing."""
     for step in dis.get_instructions(frame.f_code):

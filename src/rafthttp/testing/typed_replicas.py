@@ -86,8 +86,9 @@ class Copy(FSM):
         method = fsm.application._definition.methods[name]
         answer = fsm.answer_query(method, log.data) if method.is_query else fsm.apply(log)
         table = fsm.table_of(method)
-        if results.is_error(answer):
-            error = results.decode_error(table, results.split_stamp(answer)[1])
+        _, bare = results.split_generation(results.split_floor(answer)[1])
+        if results.is_error(bare):
+            error = results.decode_error(table, bare)
             return CallResult(Checksums(table).of([type(error).__name__, error.args]), error)
         try:
             result = fsm.result(method, answer)

@@ -1,6 +1,5 @@
 """Marks with `convert` convert the state once, and wrong ones are refused before they can harm."""
 
-import decimal
 import random
 from collections import defaultdict, deque
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ import pytest
 from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of, split, to_euros
 from harness.state.typed_members import Member, Members
 from rafthttp import Removed, StateMachine, Was, command, migration
-from rafthttp.raft.errors import ReplicaFailedError, VersionError
+from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
@@ -43,24 +42,18 @@ def converted(earlier_kind, value, kind):
     return members.first.state.value
 
 
-def converted_back(members, value):
-    fit = members.first.fsm.rules.of[""].fit
-    conversions = fit.conversions(fit.converting)
-    return conversions.to_earlier("", fit.definition.fields, {"value": value})["value"]
-
-
 @pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
-def test_every_kind_of_class_is_converted_and_replayed(make):
+def test_every_kind_of_class_is_converted(make):
     first = make(int, name=str)
     second = make(Price, first=str, last=str, name=Name)
     old = {"a": [(1, first(price=1250, name="Ann Lee"))]}
     new = {"a": [(1, second(price=EUROS, first="Ann", last="Lee"))]}
     shop = shop_of(dict[str, list[tuple[int, second]]], 2)
     members = deployed(dict[str, list[tuple[int, first]]], old, shop)
-    assert converted_back(members, new) == members.first.state.value != new
+    assert members.first.state.value != new
     members.activate()
     assert members.first.state.value == new
-    assert members.replayed().state.value == new
+    assert members.first.restarted().state.value == new
     assert not members.first.fsm.rules.differ
 
 
@@ -74,27 +67,16 @@ def test_every_kind_of_class_is_converted_and_replayed(make):
         (list[int | str | None], [1250, "a", None], list[Price | str | None], [EUROS, "a", None]),
         (tuple[int, int], (3, 1250), tuple[int, Price], (3, EUROS)),
         (deque[tuple[int, ...]], deque([(1250,)]), deque[tuple[Price, ...]], deque([(EUROS,)])),
-        (
-            list[int],
-            [1],
-            Annotated[tuple[int, ...], Was(list[int], convert=tuple, back=list)],
-            (1,),
-        ),
-        (
-            list[str],
-            [],
-            Annotated[dict[str, None], Was(list[str], convert=dict.fromkeys, back=list)],
-            {},
-        ),
-        (int, 2, Annotated[float, Was(int, convert=float, back=int)], 2.0),
-        (bool, True, Annotated[int, Was(bool, convert=int, back=bool)], 1),
-        (Color, Color.RED, Annotated[str, Was(Color, convert=str, back=Color)], "red"),
-        (str, "red", Annotated[Color, Was(str, convert=Color, back=str)], Color.RED),
+        (list[int], [1], Annotated[tuple[int, ...], Was(list[int], convert=tuple)], (1,)),
+        (list[str], [], Annotated[dict[str, None], Was(list[str], convert=dict.fromkeys)], {}),
+        (int, 2, Annotated[float, Was(int, convert=float)], 2.0),
+        (bool, True, Annotated[int, Was(bool, convert=int)], 1),
+        (Color, Color.RED, Annotated[str, Was(Color, convert=str)], "red"),
+        (str, "red", Annotated[Color, Was(str, convert=Color)], Color.RED),
     ],
 )
-def test_a_field_and_its_items_convert_both_ways(earlier_kind, old, kind, new):
+def test_a_field_and_its_items_are_converted(earlier_kind, old, kind, new):
     members = deployed(earlier_kind, old, shop_of(kind, 2))
-    assert repr(converted_back(members, new)) == repr(old)
     members.activate()
     assert repr(members.first.state.value) == repr(new)
 
@@ -199,34 +181,13 @@ def test_a_split_sets_only_the_fields_of_a_model_that_had_a_value():
     assert [order.model_fields_set for order in orders] == [{"price", "first", "last"}, {"price"}]
 
 
-def test_a_patch_that_clears_a_moved_value_clears_it_in_both_shapes():
+def test_a_patch_that_clears_a_moved_value_clears_the_new_parts():
     first = ORDER_MAKERS["model"](int, name=str)
     second = ORDER_MAKERS["model"](Price, first=str, last=str, name=Name)
     members = deployed(first, first(price=100, name=""), shop_of(second, 2))
-    cleared = converted_back(members, second(price=1, first="", last=""))
-    assert cleared.model_fields_set == {"price", "name"}
-    assert converted_back(members, second(price=1)).model_fields_set == {"price"}
     members.activate()
     patch = members.first.state.value.model_dump(exclude_unset=True)
     assert patch == {"price": 1, "first": "", "last": ""}
-
-
-@pytest.mark.parametrize("given", ["Ann", ""])
-def test_a_patch_with_half_of_a_split_value_gets_one_warning(given, caplog):
-    first = ORDER_MAKERS["model"](int, name=str)
-    second = ORDER_MAKERS["model"](Price, first=str, last=str, name=Name)
-    members = deployed(list[first], [], shop_of(list[second], 2))
-    converted_back(members, [second(price=1), second(price=1, first="Ann", last="")])
-    assert "partial update" not in caplog.text
-    converted_back(members, [second(price=1, first=given), second(price=2, first=given)])
-    assert caplog.text.count("Order leaves last unset") == 1
-
-
-def test_a_call_that_meets_a_faulty_converter_is_not_told_to_wait():
-    shop = shop_of(Annotated[Decimal, Was(int, convert=len, back=int)], 2)
-    members = deployed(int, 1, shop)
-    with pytest.raises(VersionError, match=r"raised TypeError.*needs a corrected converter"):
-        members.call(shop.store, Decimal(1))
 
 
 def test_a_refused_value_of_a_merge_has_advice_that_needs_no_converter():
@@ -255,7 +216,7 @@ def test_a_refused_value_of_a_merge_has_advice_that_needs_no_converter():
         conversions.to_present("", fit.definition.fields, {"value": Person(first="Ann")})
 
 
-def test_what_a_migration_has_converted_stays():
+def test_in_an_activation_of_0_12_the_migration_comes_first_and_its_values_stay():
     class Shop(shop_of(list[Second], 2)):
         @migration(version=2)
         def special_case(self):
@@ -263,17 +224,8 @@ def test_what_a_migration_has_converted_stays():
             self.value[0].last = self.value[0].name
 
     members = deployed(list[First], [First(1, "Le Carré"), First(1250, "Ann Lee")], Shop)
-    members.activate()
+    members.activate_as_earlier()
     assert members.first.state.value == [Second(7, "", "Le Carré"), Second(EUROS, "Ann", "Lee")]
-
-
-def test_the_way_back_loses_nothing_and_ignores_the_callers_precision():
-    members = deployed(First, First(1), shop_of(Second, 2))
-    with decimal.localcontext(prec=2):
-        assert converted_back(members, Second(Decimal("12.34"))).price == 1234
-    for order in (Second(Decimal("0.001")), Second(EUROS, "Mary Ann", "Lee")):
-        with pytest.raises(ShapeError, match="cannot have this value"):
-            converted_back(members, order)
 
 
 @pytest.mark.parametrize(
@@ -294,11 +246,13 @@ def test_a_faulty_converter_fails_the_trial(convert, cause):
 @pytest.mark.parametrize(
     ("kind", "cause"),
     [
-        (Annotated[int, Was(int, convert=abs)], "between equal types"),
+        (Annotated[int, Was(int, convert=abs)], "between equal types.*version=.*such as 450"),
         (list[Annotated[int, Was(int, convert=abs)]], "between equal types"),
         (Annotated[int | None, Was(int, convert=abs)], "includes the old"),
         (Annotated[str, Was(Literal["a"], convert=str.upper)], "includes the old"),
         (Annotated[int, Was(float, convert=round)], "from float to int"),
+        (Annotated[int, Was(int, convert=abs, version=2)], "needs `version = 2`"),
+        (tuple[Price, Annotated[int, Was(int, convert=abs, version=2)]], "different values for"),
         (make_dataclass(int, first=str, name=Name), 'into="last", which Order lacks'),
         (make_dataclass(int, first=str, last=str, name=Name, alias=Name), "both convert into"),
         (
@@ -318,6 +272,9 @@ def test_a_wrong_mark_is_refused_without_data(kind, cause):
         ({"convert": split}, "needs into="),
         ({"into": "a", "back": split}, "needs convert="),
         ({"into": "a", "dropped": True}, "either"),
+        ({"into": "a", "version": 2}, "needs convert="),
+        ({"into": "a", "convert": split, "version": 1}, "2 or more"),
+        ({"into": "a", "convert": split, "version": "2"}, "2 or more"),
         ({"into": {"a", "b"}}, "takes a name"),
         ({"into": "a", "convert": "split"}, "takes functions"),
     ],
@@ -342,7 +299,7 @@ def test_a_whole_mark_can_be_deleted_or_replaced_but_not_its_converter():
     with pytest.raises(ReplicaFailedError, match="lacks its convert="):
         members.first.restarted(shop_of(Annotated[Decimal, Was(int)], 2))
     with pytest.raises(ReplicaFailedError, match="another type"):
-        members.replayed(shop_of(Decimal, 2))
+        Members(shop_of(int)).deploy(shop_of(Decimal, 2))
 
     class Third(shop_of(Annotated[str, Was(Decimal)], 3)):
         @migration(version=3)
@@ -354,16 +311,19 @@ def test_a_whole_mark_can_be_deleted_or_replaced_but_not_its_converter():
     assert members.first.state.value == "12.5"
 
 
-def test_a_converter_and_a_later_migration_replay_but_are_not_skipped_to():
-    class Third(shop_of(Price, 3)):
+def test_data_that_skip_a_release_get_its_converter_before_a_later_migration():
+    price = Annotated[Decimal, Was(int, convert=to_euros, version=2)]
+
+    class Third(shop_of(price, 3)):
         @migration(version=3)
         def add_a_euro(self):
             self.value += 1
 
-    (fault,) = deployed(int, 1250, Third).try_activation().faults
-    assert "the order of the migration add_a_euro()" in fault
-    members = deployed(int, 1250, shop_of(Price, 2))
-    members.activate()
-    members.deploy(Third)
-    members.activate()
-    assert members.replayed().state.value == to_euros(1350)
+    skipping = deployed(int, 1250, Third)
+    skipping.activate()
+    taking_each = deployed(int, 1250, shop_of(price, 2))
+    taking_each.activate()
+    taking_each.deploy(Third)
+    taking_each.activate()
+
+    assert skipping.first.state.value == taking_each.first.state.value == Decimal("13.5")

@@ -13,7 +13,9 @@ from rafthttp import Removed, Was
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.builtin.versions import EXACT_CONVERSIONS_SINCE
 
-Tidy = Annotated[Literal["open", "closed"], Was(str, convert=lambda text: text.strip().lower())]
+Tidy = Annotated[
+    Literal["open", "closed"], Was(str, convert=lambda text: text.strip().lower(), version=2)
+]
 
 
 class OldStatus(Enum):
@@ -30,7 +32,7 @@ def to_status(old):
     return Status.SOLVED if OldStatus(old) is OldStatus.CLOSED else Status.OPEN
 
 
-Marked = Annotated[Status, Was(OldStatus, convert=to_status)]
+Marked = Annotated[Status, Was(OldStatus, convert=to_status, version=2)]
 
 
 def model(**fields):
@@ -46,14 +48,16 @@ def test_a_text_becomes_a_literal_in_the_state_and_in_tasks(make):
         shop.store(old(price=text))
         shop.enqueue(old(price=text))
 
-    assert shop.release(new) == []
+    shop.release(new)
 
     assert shop.state.values == shop.read_tasks() == [new(price="open"), new(price="closed")]
 
 
 def test_a_new_task_keeps_a_literal_that_the_converter_does_not_know():
     shop = Deployment(int)
-    shop.release(Annotated[Literal[10, 20] | None, Was(int, convert={1: 10}.__getitem__)])
+    shop.release(
+        Annotated[Literal[10, 20] | None, Was(int, convert={1: 10}.__getitem__, version=2)]
+    )
     shop.enqueue(20)
 
     assert shop.read_tasks() == [20]
@@ -124,7 +128,8 @@ def test_the_activation_of_an_earlier_version_is_replayed_with_the_member(monkey
         earlier.setattr(ClusterState, "version", EXACT_CONVERSIONS_SINCE - 1)
         shop = Deployment(first)
         shop.store(first(status="closed"))
-        shop.members.deploy(shop.make_next(model(status=(Marked, ...)), oldest=1))
+        marked = Annotated[Status, Was(OldStatus, convert=to_status)]
+        shop.members.deploy(shop.make_next(model(status=(marked, ...)), oldest=1))
         shop.members.activate()
 
     assert shop.members.replayed().state.values[0].status is Status.SOLVED

@@ -16,30 +16,31 @@ from harness.state.marked_shops import (
 )
 from harness.state.typed_members import Members
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
-from rafthttp.raft.errors import ReplicaFailedError, VersionError
+from rafthttp.raft.errors import PausedError, ReplicaFailedError, VersionError
+from rafthttp.state.builtin.versions import AGES_SINCE
 
 
-def first_release():
-    members = Members(FirstShop, FirstShop)
+def first_release(library_version=0):
+    members = Members(FirstShop, FirstShop, library_version=library_version)
     members.call(FirstShop.add, "ann", 3, "555")
     members.call(FirstShop.add_coupon, "may")
     return members
 
 
-def second_release():
-    members = first_release()
+def second_release(library_version=0):
+    members = first_release(library_version)
     members.deploy(MarkedShop)
     members.activate()
     return members
 
 
-def test_both_releases_apply_the_same_log_until_the_activation():
-    members = first_release()
+def test_both_releases_apply_the_same_log_of_0_12_until_the_activation():
+    members = first_release(AGES_SINCE - 1)
     old = members.first
     new = members.members[1] = old.restarted(MarkedShop)
 
-    members.call_on(new, MarkedShop.place, customer="bob", price=4, fax="1")
-    members.call_on(new, MarkedShop.add_coupon, "june")
+    members.call_on(old, FirstShop.add, "bob", 4, "1")
+    members.call_on(old, FirstShop.add_coupon, "june")
     members.call_on(old, FirstShop.add, name="eve", price=5)
 
     assert old.fsm.history.checksum == new.fsm.history.checksum
@@ -51,7 +52,7 @@ def test_both_releases_apply_the_same_log_until_the_activation():
 @pytest.mark.slow
 @pytest.mark.varying
 def test_the_activation_migrates_and_drops_on_every_copy():
-    members = second_release()
+    members = second_release(AGES_SINCE - 1)  # only such a log lets the later class replay it
 
     for member in (*members.members, members.first.restarted(), members.replayed()):
         shop = member.state
@@ -229,10 +230,10 @@ def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
             self.prices.append(str(price))
 
     members = Members(One, One)
+    members.call(One.add, 2)
     _, late = members.first.fsm.encode(One.add, (1,), {})
     members.deploy(Two)
-    members.call(Two.add, 2)
-    with pytest.raises(VersionError, match="is new"):
+    with pytest.raises(PausedError):
         members.call(Two.add, Decimal("2.5"))
     members.activate()
 
@@ -258,7 +259,8 @@ def test_a_write_to_a_removed_field_raises_and_is_dropped():
 
     class Two(One):
         version = 2
-        notes: Annotated[list[str], Removed]
+        oldest = 1
+        notes: Annotated[list[str], Removed(dropped=True)]
 
     members = Members(One, One)
     members.deploy(Two)
@@ -268,27 +270,6 @@ def test_a_write_to_a_removed_field_raises_and_is_dropped():
     with pytest.raises(AttributeError, match=r"removed Two\.notes"):
         members.call(Two.note, "after")
     assert vars(members.first.state) == {"notes": [], "count": 2}
-
-
-def test_only_an_argument_that_is_left_out_gets_the_earlier_default():
-    class One(StateMachine):
-        amounts: list[str]
-
-        @command
-        def pay(self, amount: int = 500) -> None:
-            self.amounts.append(repr(amount))
-
-    class Two(One):
-        @command
-        def pay(self, amount: Annotated[Decimal, Was(int, default=500)] = Decimal(5)) -> None:
-            self.amounts.append(repr(amount))
-
-    members = Members(One)
-    members.deploy(Two)
-    members.call(Two.pay, 5)
-    members.call(Two.pay)
-
-    assert members.first.state.amounts == ["5", "500"]
 
 
 @pytest.mark.slow
@@ -358,7 +339,7 @@ def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
         notes: list[str]
 
     class Two(One):
-        notes: Annotated[list[str], Removed]
+        notes: Annotated[list[str], Removed(dropped=True)]
 
     class Again(One):
         version = 2

@@ -20,7 +20,7 @@ def release(fields):
     [
         ({"a": int}, {"a": int, "b": int}),
         ({"a": int}, {"b": Annotated[int, Renamed("a")]}),
-        ({"a": int}, {"a": Annotated[int, Removed]}),
+        ({"a": int}, {"a": Annotated[int, Removed(dropped=True)]}),
         ({"a": list[int]}, {"a": list[int | str]}),
         ({"a": list[Enum("Size", "S")]}, {"a": list[Enum("Size", "S M")]}),
     ],

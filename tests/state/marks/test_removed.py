@@ -12,15 +12,17 @@ import pytest
 from fastapi import FastAPI
 from typing_extensions import TypedDict
 
+from harness.state.converted_shops import shop_of
 from harness.state.typed_members import Members
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
+from rafthttp.state.builtin.versions import AGES_SINCE
 
 FIRST = {"name": str, "price": int, "fax": str}
 MARKED = {
     "customer": Annotated[str, Renamed("name")],
     "price": Annotated[Decimal, Was(int)],
-    "fax": Annotated[str, Removed],
+    "fax": Annotated[str, Removed(dropped=True)],
 }
 CLEAN = {"customer": str, "price": Decimal}
 
@@ -105,8 +107,7 @@ def releases(make):
 
         @command
         def build(self, name: str, fax: str) -> None:
-            price = 7 if self.entry.version < 2 else Decimal(7)
-            self.orders.append(marked_order(customer=name, price=price, fax=fax))
+            self.orders.append(marked_order(customer=name, price=Decimal(7), fax=fax))
 
         @migration(version=2)
         def convert(self) -> None:
@@ -121,7 +122,8 @@ def releases(make):
             self.last["order"] = (1, self.orders[0])
 
     class Clean(StateMachine, migrated=2):
-        version = 2
+        version = 3
+        oldest = 2
         Order = clean_order
         orders: list[clean_order]
         last: dict[str, tuple[int, clean_order | None]]
@@ -156,9 +158,9 @@ def test_three_releases_keep_every_value(machines, count):
     for _ in range(count):
         members.call(first.add, first.Order(name="ann", price=3, fax="5"))
     old = members.first
-    new = members.members[1] = old.restarted(marked)
-    members.call_on(new, marked.build, "bob", "6")
-    members.call_on(old, first.add, first.Order(name="eve", price=4, fax=""))
+    members.call(first.build, "bob", "6")
+    members.call(first.add, first.Order(name="eve", price=4, fax=""))
+    new = old.restarted(marked)
     assert old.fsm.history.checksum == new.fsm.history.checksum
     assert vars(new.restarted(first).state) == vars(old.state)
 
@@ -239,7 +241,7 @@ def test_the_trial_refuses_a_removal_that_makes_keys_equal():
         return type("Shop", (StateMachine,), {"__annotations__": {"stock": dict[key, int]}}), key
 
     first, key = shop({"name": str, "fax": str})
-    marked, _ = shop({"name": str, "fax": Annotated[str, Removed]})
+    marked, _ = shop({"name": str, "fax": Annotated[str, Removed(dropped=True)]})
     members = Members(first)
     members.first.state.stock.update({key("ann", "1"): 5, key("ann", "2"): 7})
     members.deploy(marked)
@@ -274,7 +276,7 @@ def test_a_key_is_renamed_only_if_its_dictionary_can_be_told_from_others(other, 
 
 
 def test_a_write_to_a_removed_attribute_of_a_key_keeps_the_item_that_was_there():
-    key = KINDS["slots"]({"name": str, "fax": Annotated[str, Removed]})
+    key = KINDS["slots"]({"name": str, "fax": Annotated[str, Removed(dropped=True)]})
 
     class Shop(StateMachine):
         stock: dict[key, int]
@@ -289,3 +291,15 @@ def test_a_write_to_a_removed_attribute_of_a_key_keeps_the_item_that_was_there()
         members.call(Shop.put, "555", 2)
 
     assert members.first.state.stock == {key("ann"): 1}
+
+
+def test_a_value_that_a_migration_of_0_12_may_have_moved_is_refused_with_advice():
+    order = KINDS["dataclass"]({"fax": Annotated[str, Removed]})
+    marked = shop_of(order, 2)
+    members = Members(shop_of(KINDS["dataclass"]({"fax": str})), library_version=AGES_SINCE - 1)
+    members.deploy(marked)
+    members.first.fsm.rules.of[""].fit.describe().maybe_moved["Order"] = ["fax"]
+    members.activate_as_earlier()
+
+    with pytest.raises(VersionError, match=r"removed Order\.fax.*write Removed\(dropped=True\)"):
+        members.call(marked.store, order(fax="5"))

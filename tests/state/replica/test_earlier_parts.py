@@ -11,9 +11,9 @@ import pydantic
 import pytest
 
 from harness.state.typed_members import Members
-from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
-from rafthttp.raft.errors import ReplicaFailedError
-from rafthttp.state.replica import active_rules
+from rafthttp import Removed, StateMachine, Was, command, migration
+from rafthttp.raft.errors import PausedError, ReplicaFailedError
+from rafthttp.state.builtin.versions import AGES_SINCE, LATE_VALUES_SINCE
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 pytestmark = pytest.mark.slow
@@ -56,13 +56,24 @@ def release(number, annotation=None, default=None, changes=(), *, is_frozen=Fals
     return type("Shop", (Shop,), methods)
 
 
-def take(first, *later):
-    members = Members(first)
+def take(first, *later, library_version=0):
+    members = Members(first, library_version=library_version)
     members.call(first.add)
     for machine in later:
         members.deploy(machine)
-        members.activate()
+        if library_version:
+            members.activate_as_earlier(library_version)
+        else:
+            members.activate()
     return members
+
+
+def replay_activations(members, first):
+    """Return a copy with the last class that has applied all but the first release's entries."""
+    member = take(first).first.restarted(type(members.first.state))
+    for log in members.log[2:]:
+        member.fsm.apply(log)
+    return member
 
 
 def fees(member):
@@ -70,26 +81,24 @@ def fees(member):
 
 
 def test_a_default_changes_at_the_activation():
-    members = take(release(1), release(1, str, "EUR"))
+    first = release(1)
     marked = release(2, CURRENCY, "USD")
-    members.deploy(marked)
-    members.call(marked.add)
-    members.activate()
+    members = take(first, release(1, str, "EUR"), marked)
     members.call(marked.add)
 
-    assert fees(members.first) == ["EUR", "EUR", "EUR", "USD"]
-    assert fees(members.replayed()) == fees(members.first)
+    assert fees(members.first) == ["EUR", "EUR", "USD"]
+    assert fees(replay_activations(members, first)) == fees(members.first)
     assert fees(members.first.restarted(release(2, str, "USD"))) == fees(members.first)
     assert members.first.fsm.rules.of[""].fit.active.retyped == {}
 
 
-@pytest.mark.parametrize(
-    ("number", "earlier", "advice"),
-    [(1, "EUR", "raise `version`"), (2, "CHF", "its mark the earlier default")],
-)
-def test_a_new_default_needs_a_higher_version_and_the_right_mark(number, earlier, advice):
-    with pytest.raises(ReplicaFailedError, match=advice):
-        take(release(1, str, earlier), release(number, CURRENCY, "USD"))
+def test_a_new_default_needs_a_higher_version_and_the_right_mark():
+    members = take(release(1, str, "EUR"))
+    members.deploy(release(1, CURRENCY, "USD"))
+    assert "needs `version = 2`" in members.first.fsm.rules.find_release_faults()[0]
+
+    with pytest.raises(ReplicaFailedError, match="its mark the earlier default"):
+        take(release(1, str, "CHF"), release(2, CURRENCY, "USD"))
 
 
 def test_the_default_of_an_argument_changes_at_the_activation():
@@ -107,8 +116,8 @@ def test_the_default_of_an_argument_changes_at_the_activation():
     marked = shop(2, CURRENCY, "USD")
     members.deploy(marked)
 
-    assert members.call(marked.pay) == "EUR"
-    assert members.call(marked.pay, "USD") == "USD"
+    with pytest.raises(PausedError):
+        members.call(marked.pay)
     members.activate()
     assert members.call(marked.pay) == "USD"
 
@@ -121,10 +130,11 @@ def test_no_command_runs_back_for_a_default():
         return int(euros * 100)
 
     marked = release(2, Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)], Decimal(5))
-    members = take(release(1, int, 500))
+    members = take(release(1, int, 500), library_version=AGES_SINCE - 1)
+    writer = members.first
     members.deploy(marked)
     calls.clear()
-    members.call(marked.add)
+    members.call_on(writer, type(writer.state).add)
 
     assert fees(members.first) == [500, 500, 500]
     assert calls == []
@@ -156,11 +166,11 @@ def test_a_list_becomes_a_dictionary_also_if_its_release_is_skipped():
 def test_a_skipped_default_is_converted_once():
     members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
 
-    assert fees(members.first) == fees(members.replayed()) == [5, 5]
+    assert fees(members.first) == fees(replay_activations(members, release(1))) == [5, 5]
 
 
 def test_the_converter_of_a_skipped_part_needs_no_second_trial():
-    fee = Annotated[Decimal, Was(int, default=500, convert=to_euros)]
+    fee = Annotated[Decimal, Was(int, default=500, convert=to_euros, version=2)]
     members = take(release(1))
     members.deploy(release(2, fee, Decimal(5), [(2, lambda fee: fee)]))
 
@@ -194,10 +204,10 @@ def test_a_skipped_enum_may_have_its_values_in_a_dataclass_of_pydantic():
     assert take(release(1), Shop).first.state.orders[0].fee == "high"
 
 
-def test_an_activation_of_an_earlier_library_migrates_the_present_default(monkeypatch):
-    monkeypatch.setattr(active_rules, "LATE_VALUES_SINCE", active_rules.LATE_VALUES_SINCE + 1000)
+def test_an_activation_of_an_earlier_library_migrates_the_present_default():
+    marked = release(2, FEE, Decimal(5), [(2, to_euros)])
 
-    members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
+    members = take(release(1), marked, library_version=LATE_VALUES_SINCE - 1)
 
     assert fees(members.first) == [Decimal("0.05")] * 2
 
@@ -224,8 +234,8 @@ def test_a_trial_fails_where_a_skip_would_give_other_values(changes, fault):
 
 
 def test_a_move_of_a_part_that_the_data_lack_and_a_migration_fills_is_refused():
-    class Moved(release(2)):
-        name: Annotated[str, Removed(into="title", convert=str.title)]
+    class Moved(release(3)):
+        name: Annotated[str, Removed(into="title", convert=str.title, version=3)]
         title: str
 
         @migration(version=2)
@@ -243,7 +253,7 @@ def test_a_converter_in_a_class_that_a_skipped_migration_may_build_is_refused():
         pass
 
     members = Members(Empty)
-    fee = Annotated[Decimal, Was(int, convert=to_euros)]
+    fee = Annotated[Decimal, Was(int, convert=to_euros, version=3)]
     order_class = dataclasses.make_dataclass("Order", [("fee", fee)])
 
     class Filled(StateMachine):
@@ -280,7 +290,7 @@ class History(NamedTuple):
     may_be_refused: bool
 
 
-def draw_history(draw):
+def draw_history(draw, *, is_by_age):
     """Add a part, change its type or default, and perhaps migrate it before and afterwards."""
     cents = draw.randrange(1, 900)
     is_frozen = draw.random() < 0.5
@@ -297,7 +307,10 @@ def draw_history(draw):
     add(int, cents, step=draw.randrange(2))
     if draw.random() < 0.5:
         add(int, cents, lambda fee: fee + 7)
-    mark = Was(int, default=cents, convert=to_euros if way == "converter" else None)
+    mark = Was(int, default=cents)
+    if way == "converter":
+        version = releases[-1].version + 1 if is_by_age else 0
+        mark = Was(int, default=cents, convert=to_euros, version=version)
     annotation = Annotated[int if way == "default" else Decimal, mark]
     default = 1000 if way == "default" else to_euros(cents)
     add(annotation, default, to_euros if way == "migration" else None)
@@ -308,11 +321,11 @@ def draw_history(draw):
 
 @pytest.mark.parametrize("seed", range(24))
 def test_skipping_releases_ends_like_taking_each(seed):
-    releases, may_be_refused = draw_history(random.Random(seed))
+    releases, may_be_refused = draw_history(random.Random(seed), is_by_age=True)
     taking_each = take(*releases)
     expected = repr(fees(taking_each.first))
 
-    assert repr(fees(taking_each.replayed())) == expected
+    assert repr(fees(replay_activations(taking_each, releases[0]))) == expected
     for count in range(1, len(releases) - 1):
         members = take(*releases[:count])
         members.deploy(releases[-1])
@@ -323,21 +336,22 @@ def test_skipping_releases_ends_like_taking_each(seed):
             assert repr(fees(members.first)) == expected
 
 
-@pytest.mark.parametrize("keeps_mark", [False, True])
-def test_the_reuse_of_a_name_advises_to_keep_its_mark(keeps_mark, caplog):
-    class Second(release(1)):
-        net: Annotated[int, Renamed("price")]
+@pytest.mark.parametrize("seed", range(24))
+def test_the_last_class_replays_the_releases_of_0_12(seed):
+    releases, _ = draw_history(random.Random(seed), is_by_age=False)
 
-    class First(release(1)):
-        price: int
+    members = take(*releases, library_version=AGES_SINCE - 1)
 
-    class Third(release(2)):
-        net: Annotated[int, Renamed("price")] if keeps_mark else int
-        price: int
+    assert repr(fees(members.replayed())) == repr(fees(members.first))
 
-    take(First, Second, Third)
 
-    assert ('Keep Renamed("price") on Third.net' in caplog.text) is not keeps_mark
+def test_an_activation_of_0_12_converts_a_skipped_part_after_the_migration():
+    fee = Annotated[Decimal, Was(int, default=500, convert=to_euros)]
+    marked = release(2, fee, Decimal(5), [(2, lambda cents: cents + 50)])
+
+    members = take(release(1), marked, library_version=AGES_SINCE - 1)
+
+    assert fees(members.first) == [Decimal("5.5")] * 2
 
 
 def test_a_new_field_that_shares_an_alias_has_its_present_default_in_the_migration():
@@ -349,8 +363,9 @@ def test_a_new_field_that_shares_an_alias_has_its_present_default_in_the_migrati
             for holder in (self, *self.orders):
                 holder.fee = to_euros(holder.fee) + self.shipping
 
-    members = take(release(1, int, 500), Shop)
-    assert fees(members.first) == fees(members.replayed()) == [10, 10]
+    first = release(1, int, 500)
+    members = take(first, Shop)
+    assert fees(members.first) == fees(replay_activations(members, first)) == [10, 10]
 
 
 def test_a_struct_may_keep_a_default_that_its_earlier_type_cannot_have():

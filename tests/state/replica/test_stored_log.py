@@ -1,7 +1,7 @@
 """A release that cannot use the data on its disk is refused at its start, and says why."""
 
 import shutil
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +11,8 @@ from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, RaftError, RaftHttpError, ShutdownError, StateMachine, command
 from rafthttp.raft.errors import NothingNewToSnapshotError
-from rafthttp.state.replica.stored_log import check_marks, find_marks
+from rafthttp.state.builtin.versions import AGES_SINCE
+from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks
 
 
 def release(kind, **attributes):
@@ -145,3 +146,16 @@ def test_a_call_that_the_member_has_never_run_does_not_hide_one_that_it_has_run(
     assert rules.lacking_commands == ["double"]
     with pytest.raises(RaftHttpError, match="the log has the command double at index 2"):
         check_marks(fsm, marks, 3, is_durable=True, repairable_after=2)
+
+
+@pytest.mark.parametrize(("library_version", "replays"), [(0, False), (AGES_SINCE - 1, True)])
+def test_a_higher_version_replays_an_earlier_command_only_in_a_log_of_0_12(
+    library_version, replays
+):
+    shop = release(int)
+    members = Members(shop, library_version=library_version)
+    fsm = members.first.restarted(release(int, version=2, oldest=0)).fsm
+    call = LogLandmark(2, None, "double")
+
+    with nullcontext() if replays else pytest.raises(RaftHttpError, match="from version 2 on"):
+        assert check_marks(fsm, [call], 2, is_durable=True).differ

@@ -1,4 +1,4 @@
-"""A trial finds a migration that depends on the order of a set, whatever the hash seed."""
+"""A trial finds a migration that depends on the order of a set, or changes earlier values."""
 
 from dataclasses import dataclass
 
@@ -7,6 +7,7 @@ import pytest
 from harness.state.typed_members import Members
 from rafthttp import StateMachine, migration
 from rafthttp.interpreter.set_order import SetReversal
+from rafthttp.state.encoding.schema import Step
 from rafthttp.state.replica.trial import TrialOrder, find_differing_fields, try_activation
 
 USES = {
@@ -71,3 +72,24 @@ def test_a_set_keeps_items_whose_hashes_a_migration_has_changed(change):
         listed = list(values)
 
     assert sorted(map(id, listed)) == sorted(map(id, tags))
+
+
+@pytest.mark.parametrize(("field", "is_rewriting"), [("total", False), ("price", True)])
+def test_only_a_trial_shows_that_a_migration_leaves_earlier_values_alone(field, is_rewriting):
+    class First(StateMachine):
+        price: int = 450
+
+    class Second(First):
+        version = 2
+        total: int = 0
+
+        @migration(version=2)
+        def fill(self) -> None:
+            setattr(self, field, 900)
+
+    members = Members(First)
+    members.deploy(Second)
+    rules = members.first.fsm.rules
+
+    assert rules.list_steps() == {"2": Step.EVERYTHING}
+    assert ("2" in rules.list_steps(members.try_activation().findings)) is is_rewriting

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 from django.utils import timezone
 
+from rafthttp.legacy.imitation.patches import hold_patches, release_patches
+from rafthttp.legacy.imitation.pydantic_switches import _extend_pydantic
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.marks.patches import hold_patches, release_patches
-from rafthttp.state.marks.pydantic_switches import _extend_pydantic
 from rafthttp.testing.determinism.summary import Summary
 from rafthttp.testing.typed_replicas import Copy
 

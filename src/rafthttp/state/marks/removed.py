@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import copy
-import logging
-from collections.abc import Iterator, Mapping, Sized
+from collections.abc import Iterator, Sized
 from enum import Enum
 from typing import Any, Final
 
-from rafthttp.state.encoding.methods import Method
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.part_conversion import stores_enum_values
-from rafthttp.state.values.annotations.kinds import Kind
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.annotations.search import ObjectSearch, Roots, rename_keys
 from rafthttp.state.values.checksums import filled_entries, grows_by_reads
 from rafthttp.state.values.packing import SCALARS, RefusedError
-from rafthttp.state.values.resets import NewAttributes, resettable, without_removed
+from rafthttp.state.values.resets import resettable, without_removed
 from rafthttp.state.values.writer import dump
-
-_log: Final = logging.getLogger("rafthttp.node")
 
 _LACKING: Final = object()
 
@@ -33,6 +27,7 @@ class RemovedParts:
         fields: the names of such fields.
         attributes: by class, the names of such attributes.
         search: finds the objects of these classes.
+        advice: ends the error for a call with a value in such an attribute.
     """
 
     def __init__(self, fit: Fit, *, by_first_rules: bool = False) -> None:
@@ -40,13 +35,14 @@ class RemovedParts:
         self.fields = sorted(fit.parts[FIELDS].removed)
         self.attributes = fit.table.removed_parts
         self.search = fit.search_for(self.attributes)
-        self._maybe_moved = {
-            fit.table.classes[owner]: frozenset(fit.find_maybe_moved(owner).values())
-            for owner in fit.active.maybe_moved.keys() & fit.parts.keys()
-        }
+        self.advice = ""
+        if any(map(fit.find_maybe_moved, fit.active.maybe_moved.keys() & fit.parts.keys())):
+            self.advice = (
+                ". A waiting task keeps the value of a bare Removed, which a migration may have"
+                " moved. Let the task move it, too, or write Removed(dropped=True)"
+            )
         self._by_first_rules = by_first_rules
         self._with_enum_values = set(filter(stores_enum_values, self.attributes))
-        self._warned: set[str] = set()
 
     def __bool__(self) -> bool:
         return bool(self.fields or self.attributes)
@@ -82,33 +78,6 @@ class RemovedParts:
         for kind, holder in self.search.find(roots):
             yield from self.find_filled(self.search, kind, holder)
 
-    def drop_maybe_moved(self, method: Method, arguments: dict[str, Any]) -> None:
-        """Replace arguments that have maybe moved attributes by copies without those, and warn.
-
-        A task gets such a value although it may be dropped, and can pass it on to a command.
-        """
-        classes = self._fit.definition.types.classes
-        places = {
-            f"{classes[kind].name}.{name}"
-            for kind, names in self._maybe_moved.items()
-            for name in names
-        }
-        filled = places and places.intersection(self.find_in(method.roots(arguments)))
-        if not filled:
-            return
-        arguments.update(copy.deepcopy(arguments))
-        kinds = {name: method.arguments[name].kind for name in arguments}
-        self._drop_attributes(self._maybe_moved, kinds, arguments)
-        for place in sorted(filled - self._warned):
-            self._warned.add(place)
-            _log.warning(
-                "%s has got a value in the removed %s, which is dropped. If a migration has moved"
-                " that attribute, the caller must move it, too. Say in Removed(into=...) or"
-                " Removed(dropped=True) what becomes of it",
-                method.label,
-                place,
-            )
-
     def _is_same(self, value: Any, default: Any) -> bool:
         if value is default and type(value) in SCALARS:
             return True
@@ -132,13 +101,7 @@ class RemovedParts:
         for name in self.fields:
             values[name] = fit.definition.initial_value(name)
         kinds = {name: fit.definition.fields[name].kind for name in fit.fields}
-        return self._drop_attributes(self.attributes, kinds, values)
-
-    def _drop_attributes(
-        self, removed: NewAttributes, kinds: Mapping[str, Kind], values: dict[str, Any]
-    ) -> int:
-        """Do the same as `drop` for some attributes, in the values that `kinds` names."""
-        fit = self._fit
+        removed = self.attributes
         lost_count = 0
         if attributes := resettable(fit.table, removed):
             present = [values[name] for name in kinds]

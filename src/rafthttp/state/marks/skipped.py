@@ -1,6 +1,6 @@
 """Find the marked parts that the data lack, because they have skipped the release that added them.
 
-A mark does not say in which version it was written. Where the result depends on that, the data are
+A mark need not say in which version it was written. Where the result depends on that, the data are
 refused. `replica.earlier_parts` gives all others the values that each release would have left.
 """
 
@@ -65,6 +65,8 @@ def find_skipped(fit: Fit) -> list[StatePart]:
     for part in list_marked_parts(fit):
         marks = part.typed.marks
         is_done = _has_targets(fit, part) if marks.is_removed else marks.was in done
+        if marks.conversion is not None and marks.conversion.version:
+            is_done = marks.conversion.version <= fit.active.version
         if not is_done and not is_active(fit, part.owner, part.name):
             skipped.append(part)
     return skipped
@@ -97,12 +99,28 @@ def find_skip_faults(fit: Fit, version: int) -> list[str]:
     ]
 
 
-def find_unordered(before: Fit, after: Fit) -> list[str]:
-    """Name the skipped parts whose converter has no known place among the migrations that are due.
+def find_unknown_ages(fit: Fit) -> Iterator[str]:
+    """Name the parts with a converter that the data lack, if they may get a value from before it.
 
-    That fails only the activation from one fit to the other, so a program can replay each release.
-    `Fit.order_fault` has the parts of known classes, where more than one version lies between.
+    Any other such part begins with its present default, and its converter has nothing to do.
     """
+    due = [migration.version for migration in fit.migrations]
+    due += [
+        fit.marks_of(owner)[name].conversion.version or fit.version
+        for owner, names in fit.converting.items()
+        for name in names
+    ]
+    for part in find_skipped(fit):
+        mark = part.typed.marks.conversion
+        if mark is None:
+            continue
+        may_be_filled = any(version < (mark.version or fit.version) for version in due)
+        if may_be_filled or (part.owner in fit.parts and _converts_to_other_default(part)):
+            yield _describe_skip(part)
+
+
+def find_unordered(before: Fit, after: Fit) -> list[str]:
+    """Do the same as `find_unknown_ages`, for an activation from before `AGES_SINCE`."""
     first = before.active.version
     last = after.active.version
     if not before.definition.migrations.between(first, last):

@@ -1,14 +1,15 @@
 """`EarlierParts`: a part with `Was` that an activation adds begins with its earlier default.
 
 Either a replay meets the activation of the release before the mark, or the data have skipped that
-release. In the second case, migrations and converters then take the part to its present type.
+release. In the second case, migrations then take the part to its present type. Before `AGES_SINCE`,
+converters did so, too. Since then, a skipped part with a converter begins with its present default.
 """
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Generator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -22,7 +23,7 @@ from rafthttp.state.marks.skipped import (
     is_new_with_alias,
     list_marked_parts,
 )
-from rafthttp.state.replica.migration import MigrationFailedError, convert_state, migrate
+from rafthttp.state.replica.migration import Around, MigrationFailedError, convert_state, migrate
 from rafthttp.state.replica.refusals import list_faults
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.annotations.admission import ShapeCheck
@@ -31,7 +32,6 @@ from rafthttp.state.values.annotations.earlier import empty_values, names_defaul
 from rafthttp.state.values.resets import with_defaults
 from rafthttp.state.values.writer import dump
 
-_Around: TypeAlias = Callable[[], AbstractContextManager[None]]
 _Found: TypeAlias = list[tuple[Any, Any]]
 
 
@@ -67,6 +67,7 @@ class EarlierParts:
             (part.kind, part.name)
             for part in skipped
             if before.fit and not is_new_with_alias(before.fit, part, after.version)
+            if not (after.by_age and part.typed.marks.conversion)
         }
         pending = before.fit.earlier_defaults if before.fit and follows_skips else {}
         for part in list_marked_parts(after.fit):
@@ -89,14 +90,15 @@ class EarlierParts:
             if names_default(part.typed) and self._has_present_type(part, default):
                 self._set_everywhere(part, default)
 
-    def migrate(self, trial: PassedTrial, around: _Around) -> None:
+    def migrate(self, trial: PassedTrial, around: Around) -> None:
         """Convert the state (`migration.migrate`), with the parts of skipped releases.
 
         Raises:
             MigrationFailedError: also if the result may not be that of taking each release.
         """
         before = self._before.fit
-        if self._follows_skips and before and (faults := find_unordered(before, self._fit)):
+        is_by_type = self._follows_skips and not self._after.by_age
+        if is_by_type and before and (faults := find_unordered(before, self._fit)):
             raise MigrationFailedError(list_faults(faults))
         for part, default in self._skipped:
             self._set_everywhere(part, default)
@@ -179,13 +181,14 @@ class EarlierParts:
                     search.set_part(part.kind, holder, part.name, copy.deepcopy(present))
 
     @contextmanager
-    def _watching_new_objects(self, around: _Around) -> Generator[None]:
+    def _watching_new_objects(self, around: Around) -> Generator[None]:
         """Fail if the migration of a skipped version stores a default that it may not have had."""
         version = self._after.machine._active_version
         watched = [
             (part, self._find(part))
             for part, earlier in (*self._skipped, *self._changed)
             if version < self._after.version and part.kind is not None
+            if not 0 < part.typed.marks.was_version <= version
             if earlier != part.typed.default and (part.owner, part.name) not in self._converted
         ]
         had_earlier_type = [not self._are_converted(part, before) for part, before in watched]

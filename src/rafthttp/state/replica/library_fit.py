@@ -14,6 +14,7 @@ from rafthttp.state.builtin.versions import PREFIX
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.marks.converter_record import list_converters
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.versions import first_record
 
@@ -27,6 +28,7 @@ def describe_machine(machine: StateMachine) -> Description:
         return _describe_library(definition, machine.version)
     description = definition.describe(machine.version, definition.table)
     description.record = first_record(definition)
+    description.converters = list_converters(definition, definition.table)
     return description
 
 

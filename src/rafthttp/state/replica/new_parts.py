@@ -13,9 +13,7 @@ from typing import Any, Final
 
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.legacy_loader import load_legacy
-from rafthttp.state.marks.fit import Fit
 from rafthttp.state.replica.rules import ExactRules, Rules
-from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
 from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import dump
@@ -58,27 +56,6 @@ def reset_new_parts(before: Rules, schema: Schema | None) -> None:
             " and ".join(discarded),
             KEEP_WRITES,
         )
-    if before.fit is not None:
-        _warn_of_reused_names(before.fit)
-
-
-def _warn_of_reused_names(fit: Fit) -> None:
-    """Warn of new parts with the former name of another. Earlier data have no record of that."""
-    owners = {name: known.name for name, known in fit.active.classes.items() if name in fit.parts}
-    for owner, called in ({FIELDS: fit.definition.name} | owners).items():
-        names = fit.parts[owner]
-        marks = fit.marks_of(owner)
-        new = marks.keys() - names.matched.keys() - names.removed
-        for name in names.matched:
-            for reused in sorted(new & {*names.former.of[name]} - {*marks[name].earlier_names}):
-                _log.warning(
-                    'a release uses the name %s again. Keep Renamed("%s") on %s.%s while you have'
-                    " data or backups from before that rename, or their values go to the new part",
-                    reused,
-                    reused,
-                    called,
-                    name,
-                )
 
 
 def filled_new_parts(rules: Rules, schema: Schema) -> Iterator[list[str]]:

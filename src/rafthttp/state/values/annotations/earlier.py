@@ -47,7 +47,7 @@ def names_default(part: Typed) -> bool:
     return part.marks.was is not None and part.marks.was.default is not NO_DEFAULT
 
 
-def possible_defaults(part: Typed) -> list[Any]:
+def possible_defaults(part: Typed, *, uses_back: bool = True) -> list[Any]:
     """Return the defaults that a part may have had, the most likely first. There is at least one.
 
     It may run `back`, so no command must call it. If that raises, the other values remain.
@@ -63,7 +63,7 @@ def possible_defaults(part: Typed) -> list[Any]:
     possible: list[Any] = []
     if part.default is None:
         possible.append(None)
-    elif was.back is not None:
+    elif uses_back and was.back is not None:
         with suppress(Exception):  # `Binding` asks for default= if no other value is the right one
             value = was.back(copy.deepcopy(part.default))
             if part.kind.earlier.accepts(value):
@@ -74,10 +74,10 @@ def possible_defaults(part: Typed) -> list[Any]:
     else:
         possible += [part.default, *empty_values(part)]
     # These come last, because an activation may store the first one, and its log is replayed.
-    return possible + _find_others_by_back(part.default, was)
+    return possible + (find_others_by_back(part.default, was) if uses_back else [])
 
 
-def _find_others_by_back(default: Any, was: Was) -> list[Any]:
+def find_others_by_back(default: Any, was: Was) -> list[Any]:
     """Return what `back` makes of None, or of the items, values or keys of a container."""
     if was.back is None:
         return []

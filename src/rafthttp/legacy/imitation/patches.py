@@ -2,7 +2,7 @@
 
 All copies of a state in a process share these patches, so the last one to let go undoes them all.
 A patch stays if another library has put its own on top, which may call ours. So each one must do
-nothing outside of a command or a query.
+nothing outside of a command.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """`EarlierConstructors`: until its activation, a release builds objects as the active one does.
 
 A class whose attribute has the mark `Was` already has the new default, and pydantic validates and
-dumps the new type. So a command would store other values than on members with the active release,
-and the cents in a query's result would look converted. Such classes get a switch in their
-constructor, which only acts inside of `run`. It goes when no copy in the process needs it any more.
+dumps the new type. So a command would store other values than on members with the active release.
+Such classes get a switch in their constructor, which only acts inside of `run`. It goes when no
+copy in the process needs it any more.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from typing import Annotated, Any, Final, get_origin
 
 import msgspec
 
+from rafthttp.legacy.imitation.patches import hold_patches, patch, release_patches
+from rafthttp.legacy.imitation.pending_parts import find_earlier_parts
+from rafthttp.legacy.imitation.pydantic_switches import RUNNING as RUNNING_MODELS
+from rafthttp.legacy.imitation.pydantic_switches import EarlierModels
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.patches import hold_patches, patch, release_patches
-from rafthttp.state.marks.pending_parts import PartsByClass
-from rafthttp.state.marks.pydantic_switches import RUNNING as RUNNING_MODELS
-from rafthttp.state.marks.pydantic_switches import EarlierModels
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated
 from rafthttp.state.values.annotations.earlier import equal_values
 from rafthttp.state.values.annotations.marks import is_mark
@@ -34,20 +34,23 @@ _RUNNING: Final = ContextVar["EarlierConstructors | None"]("rafthttp_constructor
 
 
 class EarlierConstructors:
-    """The constructors for the commands or the queries of one copy. It is false if none differ.
+    """The constructors for the commands of one copy. It is false if none differ.
 
     It keeps the switches in the classes until it is released or freed.
 
     Args:
         fit: of the program.
-        parts: from `pending_parts`.
-        has_earlier_dumps: whether pydantic also serializes the earlier types.
+        has_earlier_dumps: whether `EARLIER_DUMPS_SINCE` or a later `ClusterState` is active.
+        by_first_rules: see `EarlierPart`.
 
     Attributes:
         defaults: by class, the earlier defaults of the parameters whose default has changed.
     """
 
-    def __init__(self, fit: Fit, parts: PartsByClass, *, has_earlier_dumps: bool) -> None:
+    def __init__(self, fit: Fit, *, has_earlier_dumps: bool, by_first_rules: bool) -> None:
+        parts = find_earlier_parts(
+            fit, has_query_classes=has_earlier_dumps, by_first_rules=by_first_rules
+        )
         self.defaults: dict[type, dict[str, Any]] = {}
         for kind, own in parts.items():
             for name, part in own.items():
@@ -68,12 +71,24 @@ class EarlierConstructors:
     def __bool__(self) -> bool:
         return self._has_parts
 
+    @property
+    def advice(self) -> str:
+        """What the error of a copy that differs adds, or nothing."""
+        if not self._has_parts or not _has_pydantic_2():
+            return ""
+        return (
+            " A mark Was is not active yet, and some uses of pydantic in a command already give the"
+            " new type and default: validate_call, the marked type outside of its class, a"
+            " dataclass that is defined after the start, and a TypedDict in early versions of"
+            " pydantic."
+        )
+
     def release(self) -> None:
         """Let the switches go. A later `run` still works, but has to add them for itself."""
         self._hold()
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Run a command or a query, and return its result."""
+        """Run a command, and return its result."""
         holder = hold_patches()  # first, because another thread may call `release` at any time
         try:
             if not self._hold.alive:
@@ -129,17 +144,6 @@ def keeps_new_default(kind: type, known: Class, name: str, earlier_default: Any)
     """Return whether an attribute needs its earlier default, and no switch can give it that."""
     is_new = _has_new_default(kind, known, name, earlier_default)
     return is_new and not _can_switch(kind, name) and _needs_earlier_default(known, name)
-
-
-def advise_on_constructors(fit: Fit | None) -> str:
-    """Return what the error of a copy that differs adds while a `Was` is pending, or nothing."""
-    if fit is None or not fit.by_class(fit.earlier_defaults) or not _has_pydantic_2():
-        return ""
-    return (
-        " A mark Was is not active yet, and some uses of pydantic in a command already give the new"
-        " type and default: validate_call, the marked type outside of its class, a dataclass that"
-        " is defined after the start, and a TypedDict in early versions of pydantic."
-    )
 
 
 def _has_new_default(kind: type, known: Class, name: str, earlier_default: Any) -> bool:

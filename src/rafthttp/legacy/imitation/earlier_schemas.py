@@ -20,7 +20,6 @@ class EarlierPart(NamedTuple):
         annotation: the earlier one.
         default: the earlier one, which may be `NO_DEFAULT`.
         is_retyped: false if only the default changes.
-        is_earlier: in a query, which may give either type, it recognizes a value of the earlier.
         by_first_rules: before `EXACT_CONVERSIONS_SINCE`, a command finds no class by its earlier
             tag, and gets the new items in a default that equals the earlier one.
     """
@@ -28,7 +27,6 @@ class EarlierPart(NamedTuple):
     annotation: Any
     default: Any
     is_retyped: bool
-    is_earlier: Callable[[Any], bool] | None = None
     by_first_rules: bool = False
 
 
@@ -100,7 +98,7 @@ def _fields_of(node: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
 def _give_earlier_tags(
     union: dict[str, Any], definitions: dict[str, Any], parts_of: PartsOf
 ) -> None:
-    """Let a discriminated union find its classes by their earlier tags, and in a query by both."""
+    """Let a discriminated union find its classes by their earlier tags."""
     discriminator = union["discriminator"]
     if callable(discriminator):
         return
@@ -113,8 +111,7 @@ def _give_earlier_tags(
             if part is None or not part.is_retyped or part.by_first_rules:
                 tags += [tag] if tag in _list_literals(field) else []
             elif earlier := _list_literals(_build_schema(part.annotation, None)):
-                is_of_query = part.is_earlier is not None
-                tags += [*earlier, tag] if is_of_query else earlier
+                tags += earlier
             else:  # so the active release has no discriminator
                 union["choices"] = list(union["choices"].values())
                 union["type"] = "union"
@@ -164,28 +161,10 @@ def _replace(node: dict[str, Any], part: EarlierPart, kind: type) -> dict[str, A
     if isinstance(getattr(function, "__self__", None), type):
         return node | {"schema": _replace(node["schema"], part, kind)}
     replaced = _build_schema(part.annotation, pydantic_config(kind) if is_validated(kind) else None)
-    if part.is_earlier is not None:
-        replaced = _choose_by_value(part.is_earlier, replaced, node)
     serializer = node.get("serialization", {}).get("function")
     if serializer is not None and getattr(kind, getattr(serializer, "__name__", ""), None):
         replaced["serialization"] = node["serialization"]
     return replaced
-
-
-def _choose_by_value(
-    is_earlier: Callable[[Any], bool], earlier: dict[str, Any], present: dict[str, Any]
-) -> dict[str, Any]:
-    """Return a schema that leaves a value of the earlier type so, and prefers the new for others.
-
-    A smart union would not do: pydantic 2.7 takes 900 cents for a `Decimal` there.
-    """
-    other = {"type": "union", "choices": [present, earlier], "mode": "left_to_right"}
-
-    def choose_type(value: Any) -> str:
-        return "earlier" if is_earlier(value) else "new"
-
-    choices = {"earlier": earlier, "new": other}
-    return {"type": "tagged-union", "choices": choices, "discriminator": choose_type}
 
 
 def _build_schema(annotation: Any, config: Any) -> dict[str, Any]:

@@ -3,10 +3,11 @@
 from typing import Annotated, Literal
 
 import pytest
-from pydantic import BaseModel, Field, TypeAdapter, create_model
+from pydantic import BaseModel, Field, create_model
 
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, Was, command, query
+from rafthttp import StateMachine, Was, command
+from rafthttp.state.builtin.versions import AGES_SINCE
 
 pytestmark = [pytest.mark.slow, pytest.mark.varying]
 
@@ -46,18 +47,19 @@ def desk(tag, number, union=flat, alias=None):
             self.tickets.append(Ticket(origin={alias or "kind": kind}))
             return self.tickets[-1].model_dump_json()
 
-        @query
-        def parse(self, kind: str) -> str:
-            return TypeAdapter(source).validate_python({"kind": kind}).kind
-
     return Desk
 
 
 def mixed(first, second):
-    """Return members of which the first has the new release. They must answer alike."""
-    members = Members(first)
-    members.members.insert(0, members.first.restarted(second))
+    """Return members of raft-http 0.12, of which the second has the new release."""
+    members = Members(first, library_version=AGES_SINCE - 1)
+    members.members.append(members.first.restarted(second))
     return members
+
+
+def add(members, kind):
+    """Let the first member call. All must answer alike."""
+    return members.call(type(members.first.state).add, kind)
 
 
 @pytest.mark.parametrize(
@@ -67,13 +69,13 @@ def test_a_command_takes_only_the_earlier_tag(options):
     second = desk(Email, 2, **options)
     members = mixed(desk(Literal["mail"], 1, **options), second)
 
-    assert members.call(second.add, "mail") == '{"origin":{"kind":"mail"}}'
-    assert members.call(second.add, "phone") == '{"origin":{"kind":"phone"}}'
-    del members.members[1]  # the texts of pydantic's errors may differ
+    assert add(members, "mail") == '{"origin":{"kind":"mail"}}'
+    assert add(members, "phone") == '{"origin":{"kind":"phone"}}'
+    old = members.members.pop(0)  # the texts of pydantic's errors may differ
     with pytest.raises(Exception, match="union_tag_invalid"):
-        members.call(second.add, "email")
-    members.activate()
-    assert members.call(second.add, "email") == '{"origin":{"kind":"email"}}'
+        members.call_on(old, type(old.state).add, "email")
+    members.activate_as_earlier()
+    assert add(members, "email") == '{"origin":{"kind":"email"}}'
 
 
 def test_a_union_inside_of_another_takes_the_earlier_tag():
@@ -81,14 +83,7 @@ def test_a_union_inside_of_another_takes_the_earlier_tag():
     members = mixed(desk(Literal["mail"], 1, nested), second)
 
     for kind in ("mail", "phone", "visit"):
-        assert members.call(second.add, kind) == f'{{"origin":{{"kind":"{kind}"}}}}'
-
-
-def test_a_query_takes_both_tags():
-    second = desk(Email, 2)
-    members = mixed(desk(Literal["mail"], 1), second)
-
-    assert [members.call(second.parse, kind) for kind in ("mail", "email")] == ["mail", "email"]
+        assert add(members, kind) == f'{{"origin":{{"kind":"{kind}"}}}}'
 
 
 def test_a_union_whose_tag_was_no_literal_tries_each_class():
@@ -97,4 +92,4 @@ def test_a_union_whose_tag_was_no_literal_tries_each_class():
     second = desk(tag, 2)
     members = mixed(first, second)
 
-    assert members.call(second.add, "7") == '{"origin":{"kind":7}}'
+    assert add(members, "7") == '{"origin":{"kind":7}}'

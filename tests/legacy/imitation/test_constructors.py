@@ -1,4 +1,4 @@
-"""Until its activation, a release with `Was` builds the same objects as the active one."""
+"""In a log of raft-http 0.12, a release with a pending `Was` builds the earlier objects."""
 
 import dataclasses
 from datetime import datetime
@@ -14,6 +14,11 @@ import pytest
 from harness.state.typed_members import Members
 from rafthttp import StateMachine, Was, command
 from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.builtin.versions import AGES_SINCE
+
+
+def members_of_0_12(machine):
+    return Members(machine, library_version=AGES_SINCE - 1)
 
 
 def declare(annotation, *bases, **namespace):
@@ -73,7 +78,7 @@ def shop_with(order_class):
 
 
 def check_both_store_the_same(first, marked, values):
-    members = Members(shop_with(first))
+    members = members_of_0_12(shop_with(first))
     (old,) = members.members
     new = old.restarted(shop_with(marked))
     members.members.append(new)
@@ -122,7 +127,7 @@ def test_an_object_gets_the_earlier_default(make, earlier, mark):
 
 
 def test_a_struct_must_do_without_its_default():
-    member = Members(shop_with(declare(int, msgspec.Struct, price=5))).first
+    member = members_of_0_12(shop_with(declare(int, msgspec.Struct, price=5))).first
     annotation = Annotated[Decimal, Was(int)]
 
     with pytest.raises(ReplicaFailedError, match="give it no default in this release"):
@@ -148,7 +153,7 @@ def test_a_model_may_store_the_values_of_its_new_enum():
 
     members = Members(shop(str)[0])
     marked, order_class = shop(Annotated[state, Was(str)])
-    members.deploy(marked)
+    members.deploy(type("Shop", (marked,), {"version": 2}))
     members.activate()
 
     assert members.call(marked.add, order_class(price="new")) == "new"
@@ -162,12 +167,12 @@ def test_limits_of_a_retyped_attribute_must_be_named_for_the_earlier_type():
     marked = stripping_model(Annotated[Decimal, pydantic.Field(max_digits=9), Was(earlier)])
 
     with pytest.raises(ReplicaFailedError, match="has limits or validators"):
-        Members(shop_with(stripping_model(earlier))).first.restarted(shop_with(unclear))
+        members_of_0_12(shop_with(stripping_model(earlier))).first.restarted(shop_with(unclear))
     check_both_store_the_same(stripping_model(earlier), marked, {"price": -5})
 
 
 def test_a_program_without_the_active_rules_needs_no_switch_and_no_earlier_default():
-    member = Members(shop_with(declare(int, msgspec.Struct, price=5))).first
+    member = members_of_0_12(shop_with(declare(int, msgspec.Struct, price=5))).first
     annotation = Annotated[Decimal, Was(int)]
     plain = PLAIN["dataclass"](annotation, Decimal(5))
     constructor = plain.__init__

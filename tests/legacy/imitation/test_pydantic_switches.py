@@ -1,4 +1,4 @@
-"""Until its activation, every way in which pydantic builds an object gives the earlier one."""
+"""In a log of raft-http 0.12, every way in which pydantic builds an object gives the earlier."""
 
 import dataclasses
 import json
@@ -11,12 +11,9 @@ import pydantic
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, RootModel, TypeAdapter, create_model
 
-from harness.state.converted_shops import Price
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, Was, command, query
-from rafthttp.features.cluster_state import ClusterState
-from rafthttp.state.builtin.versions import EARLIER_DUMPS_SINCE
-from rafthttp.state.marks.constructors import advise_on_constructors
+from rafthttp import StateMachine, Was, command
+from rafthttp.state.builtin.versions import AGES_SINCE, EARLIER_DUMPS_SINCE
 
 pytestmark = pytest.mark.slow
 
@@ -132,21 +129,27 @@ def describe(order):
     return f"{order.price!r} {order.currency}"
 
 
-def deploy(first, order, build):
-    members = Members(shop(1, first, None))
-    marked = shop(2, order, build)
+def replace_release(first, marked, library_version=AGES_SINCE - 1):
+    """Return members with a pending release, and what applies a call of the first one there."""
+    members = Members(first, library_version=library_version)
+    writer = members.first
     members.deploy(marked)
-    return members, marked
+    (name,) = writer.state._definition.commands()
+    return members, lambda: members.apply_call_of(writer, getattr(first, name))
+
+
+def deploy(first, order, build):
+    return replace_release(shop(1, first, None), shop(2, order, build))
 
 
 def check_way(make, order, build):
-    members, marked = deploy(make(*FIRST), order, build)
+    members, call = deploy(make(*FIRST), order, build)
 
     for _ in range(2):
-        assert members.call(marked.describe) == "5 EUR"
+        assert call() == "5 EUR"
         assert describe(build()) == "Decimal('5') USD"
     members.activate()
-    assert members.call(marked.describe) == "Decimal('5') USD"
+    assert call() == "Decimal('5') USD"
 
 
 WRAPPING = [by_adapter, by_bare_adapter, by_wrapper, by_deferred_wrapper, by_generic, by_root_model]
@@ -191,9 +194,9 @@ def test_strict_json_is_read_as_by_the_active_release(earlier, marked, price):
     text = json.dumps({"price": price})
     first = strict(earlier)
     order = strict(marked)
-    members, machine = deploy(first, order, lambda: order.model_validate_json(text))
+    _, call = deploy(first, order, lambda: order.model_validate_json(text))
 
-    assert members.call(machine.describe) == describe(first.model_validate_json(text))
+    assert call() == describe(first.model_validate_json(text))
 
 
 def test_model_construct_takes_an_alias_before_the_earlier_default():
@@ -204,17 +207,17 @@ def test_model_construct_takes_an_alias_before_the_earlier_default():
         assert built.model_fields_set == {"price", "currency"}
         return built
 
-    members, marked = deploy(model(*FIRST), order, build)
+    _, call = deploy(model(*FIRST), order, build)
 
-    assert members.call(marked.describe) == "5 CHF"
+    assert call() == "5 CHF"
 
 
 def test_a_copy_that_differs_names_validate_call_only_while_a_mark_is_pending():
     members, _ = deploy(model(*FIRST), model(*MARKED), None)
 
-    assert "validate_call" in advise_on_constructors(members.first.fsm.rules.of[""].fit)
+    assert "validate_call" in members.first.fsm.rules.of[""].advice_on_marks
     members.activate()
-    assert advise_on_constructors(members.first.fsm.rules.of[""].fit) == ""
+    assert members.first.fsm.rules.of[""].advice_on_marks == ""
 
 
 FLOATS = Annotated[float, Was(int, convert=lambda cents: cents / 100)]
@@ -263,14 +266,12 @@ def test_only_a_command_dumps_the_earlier_type(way):
     first = priced(int)
     order = priced(FLOATS)
     dump = way(order)
-    members = Members(dumping_shop(1, first, None))
-    marked = dumping_shop(2, order, dump)
-    members.deploy(marked)
+    members, call = replace_release(dumping_shop(1, first, None), dumping_shop(2, order, dump))
 
-    assert members.call(marked.dump) == way(first)(first(price=450))
+    assert call() == way(first)(first(price=450))
     assert "450.0" in dump(order(price=450))
     members.activate()
-    assert "450.0" in members.call(marked.dump)
+    assert "450.0" in call()
 
 
 def test_a_field_serializer_stays():
@@ -278,47 +279,15 @@ def test_a_field_serializer_stays():
         return f"{price} cents"
 
     order = priced(FLOATS, with_unit=pydantic.field_serializer("price")(with_unit))
-    members = Members(dumping_shop(1, priced(int), None))
     marked = dumping_shop(2, order, order.model_dump_json)
-    members.deploy(marked)
+    _, call = replace_release(dumping_shop(1, priced(int), None), marked)
 
-    assert members.call(marked.dump) == '{"price":"450 cents"}'
+    assert call() == '{"price":"450 cents"}'
 
 
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
-def test_an_entry_of_0_10_is_replayed_with_the_dump_that_it_had(monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(ClusterState, "version", EARLIER_DUMPS_SINCE - 1)
-        members = Members(dumping_shop(1, priced(int), None))
+def test_an_entry_of_0_10_is_replayed_with_the_dump_that_it_had():
     marked = dumping_shop(2, priced(FLOATS), lambda one: one.model_dump_json())
-    members.deploy(marked)
+    _, call = replace_release(dumping_shop(1, priced(int), None), marked, EARLIER_DUMPS_SINCE - 1)
 
-    assert members.call(marked.dump) == '{"price":450.0}'
-
-
-def summing_shop(number, annotation, total, *, is_stored):
-    summary = priced(annotation)
-
-    class Shop(StateMachine):
-        version = number
-        balance: annotation | None = None
-        summaries: list[summary if is_stored else str]
-
-        @query
-        def summarize(self) -> summary:
-            return summary(price=total)
-
-    return Shop
-
-
-@pytest.mark.parametrize("is_stored", [True, False])
-@pytest.mark.parametrize(
-    ("annotation", "total"),
-    [(Price, 900), (Price, Decimal(9)), (Price, 9.0), (Price, "9"), (FLOATS, 900), (FLOATS, 9.0)],
-)
-def test_a_query_may_give_cents_or_convert_them_itself(annotation, total, is_stored):
-    members = Members(summing_shop(1, int, None, is_stored=is_stored))
-    marked = summing_shop(2, annotation, total, is_stored=is_stored)
-    members.deploy(marked)
-
-    assert members.call(marked.summarize).price == 9
+    assert call() == '{"price":450.0}'

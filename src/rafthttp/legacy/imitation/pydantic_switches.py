@@ -2,7 +2,7 @@
 
 Each model and `TypeAdapter` has a validator and a serializer of its own, with those of the inner
 classes compiled into them. So each one that leads to a changed class gets switches. They only act
-while `RUNNING` is set, inside of a command or a query, and `patches` removes them again.
+while `RUNNING` is set, inside of a command, and `patches` removes them again.
 `validate_call` keeps its validator in a private object.
 """
 
@@ -17,8 +17,8 @@ from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
-from rafthttp.state.marks.earlier_schemas import EarlierPart, classes_in, with_earlier_parts
-from rafthttp.state.marks.patches import patch
+from rafthttp.legacy.imitation.earlier_schemas import EarlierPart, classes_in, with_earlier_parts
+from rafthttp.legacy.imitation.patches import patch
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 
 RUNNING: Final = ContextVar["EarlierModels | None"]("rafthttp_models", default=None)

@@ -12,8 +12,9 @@ from pydantic import BaseModel, RootModel, TypeAdapter
 
 from harness.state.typed_members import Members
 from rafthttp import StateMachine, Was, command
-from rafthttp.state.marks import patches
-from rafthttp.state.marks.patches import hold_patches, patch, release_patches
+from rafthttp.legacy.imitation import patches
+from rafthttp.legacy.imitation.patches import hold_patches, patch, release_patches
+from rafthttp.state.builtin.versions import AGES_SINCE
 
 pytestmark = [pytest.mark.slow, pytest.mark.varying]
 
@@ -85,10 +86,20 @@ def attributes_of(classes):
     }
 
 
+def first_release():
+    return Members(declare(1)[0], library_version=AGES_SINCE - 1)
+
+
 def deploy(shop):
-    members = Members(declare(1)[0])
+    members = first_release()
     members.deploy(shop)
     return members
+
+
+def describe(members):
+    """Apply a call that a member with the first release has written."""
+    writer = first_release().first
+    return members.apply_call_of(writer, type(writer.state).describe)
 
 
 def test_the_activation_restores_all_classes_although_the_earlier_rules_are_kept():
@@ -97,13 +108,13 @@ def test_the_activation_restores_all_classes_although_the_earlier_rules_are_kept
     members = deploy(shop)
     earlier_rules = members.first.fsm.rules
 
-    assert members.call(shop.describe) == EARLIER
+    assert describe(members) == EARLIER
     assert attributes_of(classes) != before
     members.activate()
 
     assert members.first.fsm.rules is not earlier_rules
     assert attributes_of(classes) == before
-    assert members.call(shop.describe) == LATER
+    assert describe(members) == LATER
 
 
 def test_a_copy_that_is_freed_before_the_activation_restores_them():
@@ -125,7 +136,7 @@ def test_the_switches_stay_for_another_cluster_in_the_process():
     other = deploy(shop)
 
     one.activate()
-    assert (one.call(shop.describe), other.call(shop.describe)) == (LATER, EARLIER)
+    assert (describe(one), describe(other)) == (LATER, EARLIER)
     other.activate()
 
     assert attributes_of(classes) == before
@@ -135,12 +146,12 @@ def test_a_replay_gets_the_switches_again():
     shop, classes = declare(2)
     before = attributes_of(classes)
     members = deploy(shop)
-    answer = members.apply(members.first.fsm.encode(shop.describe, (), {})[1])
+    describe(members)
     members.activate()
 
-    fsm = Members(declare(1)[0]).first.restarted(shop).fsm
+    fsm = first_release().first.restarted(shop).fsm
     _, call, activation = members.log
-    assert fsm.apply(call) == answer
+    assert fsm.result(fsm.method(shop.describe), fsm.apply(call)) == EARLIER
     fsm.apply(activation)
     assert attributes_of(classes) == before
 
@@ -149,25 +160,11 @@ def test_rules_that_were_replaced_still_build_the_earlier_values():
     shop, classes = declare(2)
     before = attributes_of(classes)
     members = deploy(shop)
-    describe = members.first.fsm.rules.of[""].checked(shop.build)
+    build = members.first.fsm.rules.of[""].checked(shop.build)
     members.activate()
 
-    assert describe() == EARLIER
+    assert build() == EARLIER
     assert attributes_of(classes) == before
-
-
-def test_an_activation_leaves_the_switches_to_a_query_that_is_running():
-    shop, _ = declare(2)
-    members = deploy(shop)
-
-    def query():
-        members.activate()
-        return shop.build()
-
-    rules = members.first.fsm.rules.of[""]
-    undisturbed = rules.checked_query(shop.build)()
-
-    assert rules.checked_query(query)() == undisturbed != LATER
 
 
 def test_the_patch_of_another_library_on_top_of_ours_stays():
@@ -179,10 +176,10 @@ def test_the_patch_of_another_library_on_top_of_ours_stays():
 
     members.activate()
     assert label.__init__ is theirs
-    assert members.call(shop.describe) == LATER
+    assert describe(members) == LATER
 
     again = deploy(shop)
-    assert again.call(shop.describe) == EARLIER
+    assert describe(again) == EARLIER
     again.activate()
     assert label.__init__ is theirs
 

@@ -7,7 +7,7 @@ import os
 import shutil
 import signal
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -44,6 +44,16 @@ class Folder:
 
     def run(self, *lives: str) -> list[Any]:
         """Run actions in a process that then crashes, and return their answers; see `run.py`."""
+        code = self._run_process(lives)
+        assert code == -signal.SIGKILL, f"{lives} failed: {self.log[-3000:]}"
+        return json.loads((self.path / "answers.json").read_text())
+
+    def read_refusal(self) -> str:
+        """Start the application, which must refuse its data, and return the line of its error."""
+        assert self._run_process(["read"]) == 1, self.log[-3000:]
+        return self.log.splitlines()[-1]
+
+    def _run_process(self, lives: Sequence[str]) -> int:
         secret = self.path / "secret"
         secret.touch(0o600)
         secret.write_text(_SECRET)
@@ -61,12 +71,10 @@ class Folder:
         log.unlink(missing_ok=True)
         with Program(command, cwd=self.path, env=environment, log=log) as program:
             try:
-                code = program.wait(3 * TIMEOUT_SECONDS)
+                return program.wait(3 * TIMEOUT_SECONDS)
             finally:
                 self.log += program.output()
                 print(program.output())  # shown on a failure
-        assert code == -signal.SIGKILL, f"{lives} failed: {self.log[-3000:]}"
-        return json.loads((self.path / "answers.json").read_text())
 
     def edit(self, module: str, changes: dict[str, str]) -> None:
         """Replace texts in a module of `applications`, for the processes that start from now on."""

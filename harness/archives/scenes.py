@@ -38,12 +38,14 @@ class Scene(NamedTuple):
 _BOTH_HALVES: Final = (Step(("write_first,snapshot,write_second",)),)
 _WHOLE_LOG: Final = (Step(("write",)),)
 _ADAPTERS: Final = ("django", "tasks", "beat", "revocations")
-_CONVERTED: Final = ("euros", "converters")
+_CONVERTED: Final = ("euros", "converters", "ages")
 
 
 def _in_cents(*lives: str) -> Step:
     return Step(lives, without=("euros",))
 
+
+_PAUSED: Final = _in_cents("order_in_cents,enqueue_from_view,pause")
 
 SCENES: Final = {
     "shop": Scene("shop", ("cache", *_ADAPTERS), _BOTH_HALVES),
@@ -54,33 +56,23 @@ SCENES: Final = {
     "full_stores": Scene("full_stores", (), _WHOLE_LOG, has_backup=False),
     "traffic": Scene("traffic", (), _WHOLE_LOG, has_backup=False),
     "shapes": Scene("shapes", (), _WHOLE_LOG, has_backup=False),
-    "migrated": Scene(
-        "prices",
-        ("euros", "repeats"),
-        (_in_cents("order_in_cents"), Step(("wait_for_euros,snapshot,order_in_euros",))),
-    ),
-    "crash_then_new_class": Scene(
-        "prices", _CONVERTED, (_in_cents("order_in_cents"),), has_backup=False
-    ),
+    "paused": Scene("prices", _CONVERTED, (_PAUSED,)),
     "pending_under_a_hold": Scene(
         "prices",
         _CONVERTED,
-        (_in_cents("order_in_cents", "hold"), Step(("order_in_euros",))),
+        (_in_cents("order_in_cents,enqueue_from_view,hold,pause"),),
         has_backup=False,
         reading="activate,read",
     ),
     "activation_in_the_log": Scene(
         "prices",
         (*_CONVERTED, "repeats"),
-        (_in_cents("order_in_cents"), Step(("wait_for_euros,order_in_euros,take_no_snapshot",))),
+        (_PAUSED, Step(("wait_for_euros,order_in_euros,take_no_snapshot",))),
         has_backup=False,
     ),
     "active_with_tasks_from_before": Scene(
         "prices",
-        (*_CONVERTED, "oldest", "repeats"),
-        (_in_cents("order_in_cents,snapshot"), Step(("wait_for_euros,snapshot,order_in_euros",))),
-    ),
-    "paused": Scene(
-        "prices", (*_CONVERTED, "oldest"), (_in_cents("order_in_cents,enqueue_from_view,pause"),)
+        (*_CONVERTED, "repeats"),
+        (_PAUSED, Step(("wait_for_euros,order_in_euros",))),
     ),
 }

@@ -6,7 +6,6 @@ The part `euros` chooses version 2. With `converters` it converts, and else it h
 Up to 0.12, version 2 has also run the commands of version 1, and has built their models in cents.
 """
 
-import asyncio
 from contextlib import asynccontextmanager
 from decimal import Decimal
 from typing import Annotated
@@ -18,13 +17,11 @@ from harness.archives.applications.common import (
     PARTS,
     InProcess,
     eventually,
-    restore_if_lost,
     run_command,
     serving,
 )
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, StateMachine, Was, command, migration
-from rafthttp.raft import Raft
 
 HAS_EUROS = "euros" in PARTS
 HAS_MIGRATION = HAS_EUROS and "converters" not in PARTS
@@ -84,13 +81,6 @@ def show(ticket):
 
 @asynccontextmanager
 async def open_data(actions):
-    await restore_if_lost()
-    if "take_no_snapshot" in actions:
-
-        async def never(*_, **__):
-            await asyncio.Event().wait()
-
-        Raft.snapshot = never
     node = Node(Station, data_dir=DATA, timeout=TIMEOUT_SECONDS)
     printed = []
     if "finish" in actions:
@@ -107,15 +97,6 @@ class Opened(InProcess):
     def __init__(self, node, printed):
         super().__init__(node)
         self.printed = printed
-
-    async def sell_in_cents(self):
-        await self.node.call(Station.sell, 450)
-
-    async def sell_in_euros(self):
-        await self.node.call(Station.sell, Decimal("7.25"))
-
-    async def take_no_snapshot(self):
-        assert not any(DATA.glob("snapshots/0*"))
 
     async def activate(self):
         await run_command("release", "activate")

@@ -2,6 +2,8 @@
 
 The part `euros` chooses version 2. It converts prices, and has a migration. That names `phone`, so
 this attribute counts as moved, and `fax` as dropped. Each guest is also the argument of a task.
+
+Ann has checked in under version 1, Bob during a hold of version 2, and Eve after its activation.
 """
 
 import os
@@ -109,15 +111,6 @@ class Opened(InProcess):
     def __init__(self, node, greeted):
         super().__init__(node)
         self.greeted = greeted
-
-    async def check_in_ann(self):
-        await self.node.call(Hotel.check_in, "Ann", 450, "555-0101")
-
-    async def check_in_bob(self):
-        await self.node.call(Hotel.check_in, "Bob", Decimal("7.25"), "555-0102")
-
-    async def check_in_eve(self):
-        await self.node.call(Hotel.check_in, "Eve", Decimal(5), "555-0103")
 
     async def activate(self):
         await run_command("release", "activate", "--force")

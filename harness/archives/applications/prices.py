@@ -2,6 +2,9 @@
 
 The part `euros` chooses version 2. With `converters` it converts, and else it has a migration. With
 `oldest` it gives up version 1. Each order is also the argument of a task, which waits.
+
+From 0.13 on, only `ages` can write version 2: its marks have a version, and a migration follows the
+converters.
 """
 
 import asyncio
@@ -27,6 +30,7 @@ from rafthttp.raft import Raft
 
 HAS_EUROS = "euros" in PARTS
 HAS_MIGRATION = HAS_EUROS and "converters" not in PARTS
+HAS_AGES = HAS_EUROS and "ages" in PARTS
 
 
 def to_euros(cents):
@@ -52,6 +56,18 @@ if HAS_MIGRATION:
         fax: Annotated[str, Removed] = ""
 
     ANN = {"customer": "Ann Lee"}
+elif HAS_AGES:
+    Price = Annotated[Decimal, Was(int, convert=to_euros, version=2)]
+
+    class Order(BaseModel):
+        price: Price
+        fee: Annotated[Decimal, Was(int, convert=to_euros, version=2, default=50)] = Decimal("0.5")
+        name: Annotated[str, Removed(into=("first", "last"), convert=split, version=2)] = ""
+        fax: Annotated[str, Removed(dropped=True)] = ""
+        first: str = ""
+        last: str = ""
+
+    ANN = {"first": "Ann", "last": "Lee"}
 elif HAS_EUROS:
     Price = Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)]
     Name = Annotated[str, Removed(into=("first", "last"), convert=split, back="{} {}".format)]
@@ -104,6 +120,13 @@ class Shop(StateMachine):
             for order in self.orders:
                 order.price, order.fee = to_euros(order.price), to_euros(order.fee)
 
+    if HAS_AGES:
+        earlier_sales: Decimal
+
+        @migration(version=2)
+        def sum_prices(self) -> None:
+            self.earlier_sales = sum((order.price for order in self.orders), Decimal(0))
+
 
 def show(order):
     name = order.customer if HAS_MIGRATION else f"{order.first} {order.last}"
@@ -147,7 +170,7 @@ class Opened(InProcess):
         await self.node.enqueue("ship", 1999, Order(price=1999, **ANN))
 
     async def take_no_snapshot(self):
-        assert not any(DATA.glob("snapshots/0*"))
+        assert len(list(DATA.glob("snapshots/0*"))) == 1, "only that of the pause"
 
     async def pause(self):
         await run_command("release", "pause")
@@ -164,7 +187,10 @@ class Opened(InProcess):
     async def read(self):
         await self.wait_for_euros()
         found = {"repeated call": await self.order_in_euros()} if "repeats" in PARTS else {}
-        return found | {"orders": list(map(show, (await self.node.read()).orders))}
+        shop = await self.node.read()
+        if HAS_AGES:
+            found["earlier sales"] = f"{shop.earlier_sales:.2f}"
+        return found | {"orders": list(map(show, shop.orders))}
 
     async def add(self):
         return await self.node.call(Shop.add)

@@ -82,7 +82,6 @@ nav:
       - how-to/building/test-your-application.md
       - how-to/building/look-at-the-state.md
       - how-to/building/release-a-change.md
-      - how-to/building/release-without-a-pause.md
   - Operate:
       - how-to/operating/production.md
       - Set up:

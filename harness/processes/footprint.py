@@ -142,7 +142,7 @@ def _declare_shop(number: int) -> Any:
 
     from rafthttp import StateMachine, Was, command
 
-    marked = Annotated[Decimal, Was(int, convert=Decimal, back=int)]
+    marked = Annotated[Decimal, Was(int, convert=Decimal)]
 
     class Order(BaseModel):
         price: int if number == 1 else marked  # type: ignore[valid-type]
@@ -160,6 +160,8 @@ def _declare_shop(number: int) -> Any:
 
 async def _use_nodes(data_dir: Path, note: Callable[[str], None]) -> None:
     from rafthttp import Node
+    from rafthttp.features.cluster_state import ClusterState
+    from rafthttp.state.builtin.versions import AGES_SINCE
 
     first = _declare_shop(1)
     marked = _declare_shop(2)
@@ -169,7 +171,16 @@ async def _use_nodes(data_dir: Path, note: Callable[[str], None]) -> None:
     async with Node(marked, data_dir=data_dir) as node:
         note("pending mark")
         await node.call(marked.add)
-        note("active mark")
+
+    earlier_dir = data_dir.with_name("earlier")
+    version, ClusterState.version = ClusterState.version, AGES_SINCE - 1
+    async with Node(first, data_dir=earlier_dir) as node:
+        await node.call(first.add)
+    ClusterState.version = version
+    async with Node(marked, data_dir=earlier_dir) as node:
+        note("earlier pending mark")
+        await node.call(marked.add)
+        note("earlier active mark")
 
 
 def _use_adapters(note: Callable[[str], None]) -> None:

@@ -44,7 +44,6 @@ FIGURES = [
     ("choose-background-work", "after about {} seconds", WORKER_TTL),
     ("coming-from-redis", "limited to {} MiB", cache.VALUE_SIZE_BYTES_MAX / MIB),
     ("coming-from-redis", "share {} MiB", NAMESPACE_MIB),
-    ("release-a-change", "for the {} hours", sessions.KEY_TTL_NS / HOUR_NS),
     ("retry-safely", "a key for {} hours", sessions.KEY_TTL_NS / HOUR_NS),
     ("retry-safely", "never within {} minutes", sessions.KEY_TTL_NS_MIN / MINUTE_NS),
     ("retry-safely", "limit of {} MiB", sessions.KEYS_SIZE_BYTES_MAX / MIB),

@@ -52,10 +52,12 @@ def test_the_import_changes_nothing(changes):
     assert changes["import"] == set()
 
 
-def test_pydantic_is_patched_only_while_a_mark_is_pending(changes):
-    listed = {name for name in names_under("While a `Was` is pending") if "." in name}
-    assert changes["pending mark"] - changes["active mark"] == listed
-    assert not listed & (changes["node"] | changes["stopped"])
+def test_pydantic_is_patched_only_while_a_mark_is_pending_in_earlier_data(changes):
+    listed = {
+        name for name in names_under("While earlier data have a pending `Was`") if "." in name
+    }
+    assert changes["earlier pending mark"] - changes["earlier active mark"] == listed
+    assert not listed & (changes["node"] | changes["pending mark"] | changes["stopped"])
 
 
 def test_the_page_says_which_changes_stay(changes):

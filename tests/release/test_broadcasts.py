@@ -1,33 +1,51 @@
-"""A subscriber of the previous release reads each broadcast of today's code in its own types."""
+"""Publishers and subscribers of the previous release and of today's code misread no broadcast."""
 
 from decimal import Decimal
+from typing import Annotated
 
 import pytest
 
-from harness.state.converted_shops import ORDER_MAKERS, Price
-from rafthttp.features.queues.broadcast_values import write_broadcast
+from harness.state.converted_shops import ORDER_MAKERS
+from rafthttp import Was
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
+from rafthttp.state.sessions.client_versions import Versions
 
 pytestmark = [pytest.mark.wide, pytest.mark.process]
 
-SUBSCRIBER = """
+FORMS = ["dataclass", "model", "named tuple"]
+
+PROGRAM = """
 import sys
 from decimal import Decimal
+from typing import Annotated
 
-from harness.state.converted_shops import ORDER_MAKERS, Price
-from rafthttp.features.queues.broadcast_values import build_value_reader
+from harness.state.converted_shops import ORDER_MAKERS
+from rafthttp import Was
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 
-form, body = sys.argv[1:]
-for kind in (int, Price, Decimal):
-    print(repr(build_value_reader(ORDER_MAKERS[form](kind))(bytes.fromhex(body)).price))
+form, *bodies = sys.argv[1:]
+for body in bodies:
+    try:
+        print(build_value_reader(ORDER_MAKERS[form](int))(bytes.fromhex(body)).price)
+    except TypeError:
+        print("refused")
+mark = Was(int, convert=lambda cents: Decimal(cents) / 100, back=lambda euros: int(euros * 100))
+print(write_broadcast(ORDER_MAKERS[form](Annotated[Decimal, mark])(price=Decimal("4.5"))).hex())
 """
 
 
-@pytest.mark.parametrize("form", ["dataclass", "model", "named tuple"])
-def test_old_code_gets_cents_and_new_code_euros(release, form, tmp_path):
-    published = write_broadcast(ORDER_MAKERS[form](Price)(price=Decimal("4.5")))
-    (tmp_path / "subscriber.py").write_text(SUBSCRIBER)
+@pytest.mark.parametrize("form", FORMS)
+def test_each_side_gets_the_published_value_or_an_error(release, form, tmp_path):
+    make_order = ORDER_MAKERS[form]
+    mills = Annotated[int, Was(int, convert=lambda cents: 10 * cents, version=2)]
+    in_cents = write_broadcast(make_order(int)(price=450), Versions(1, 1))
+    in_mills = write_broadcast(make_order(mills)(price=4500), Versions(2, 2))
+    (tmp_path / "program.py").write_text(PROGRAM)
 
     environment = release.environment(tmp_path, tmp_path)
-    heard = release.run(environment, "subscriber", form, published.hex())
+    output = release.run(environment, "program", form, in_cents.hex(), in_mills.hex())
 
-    assert heard.split() == ["450", "Decimal('4.5')", "Decimal('4.5')"]
+    *heard_in_cents, with_two_bodies = output.split()
+    assert heard_in_cents == ["450", "refused"]
+    read = build_value_reader(make_order(Decimal))
+    assert repr(read(bytes.fromhex(with_two_bodies), Versions(2, 2)).price) == "Decimal('4.5')"

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 COURIER = {"IS_COURIER = False": "IS_COURIER = True"}
 STAMPS = {
-    "list[Letter]\n": "list[Letter]\n    stamps: int\n    version = 2\n",
+    "list[Letter]\n": "list[Letter]\n    stamps: int\n    version = 2\n    oldest = 1\n",
     '        self.enqueue("deliver", ': (
         '        self.stamps += self.entry.version >= 2\n        self.enqueue("deliver", '
     ),

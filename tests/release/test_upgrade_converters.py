@@ -1,4 +1,4 @@
-"""One deployment brings raft-http, a split and a change of type, with calls under way."""
+"""An upgrade of raft-http meets a split and a change of type, with calls under way."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -9,6 +9,9 @@ from harness.releases.clusters import DIFFERS, TypedCluster
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+
+CONVERTERS = {"HAS_CONVERTERS = False": "HAS_CONVERTERS = True"}
+WAY_BACK = {"HAS_WAY_BACK = False": "HAS_WAY_BACK = True"}
 
 
 def booked_by(client):
@@ -21,41 +24,84 @@ def wait_for_bookings(client):
     assert client.running, client.output()
 
 
-def test_every_acknowledged_booking_is_stored_once_and_converted_once(release, today, tmp_path):
-    stop = tmp_path / "stop"
-    keys = ["old", "new"]  # each client repeats one call with its name as the key
+def wait_for_refusal(client, error):
+    wait_until(lambda: not client.running or f"refused with {error}" in client.output(), error)
+    assert client.running, client.output()
+
+
+def check_bookings(hotel, keys, clients):
+    """Stops the clients. Each copy must have every acknowledged booking once, in euros."""
+    (hotel.directory / "stop").touch()
+    wait_until(lambda: not any(client.running for client in clients), "the clients end")
+    for client in clients:
+        assert "Traceback" not in client.output()
+        keys = keys + booked_by(client)
+    expected = {"keys": sorted(keys), "kinds": ["Lee, Ann: 12.5"], "paid": 12.5 * len(keys)}
+    for member in hotel.members:
+        assert hotel.ask(member, "summary") == expected
+    assert hotel.log_lines(DIFFERS) == []
+
+
+def test_one_paused_deployment_brings_the_library_and_converts_each_booking_once(
+    release, today, tmp_path
+):
+    with TypedCluster(tmp_path, module="hotel_server") as hotel:
+        first, _, last = hotel.members
+        hotel.start(release)
+        old_client = hotel.spawn(release, last, "hotel", "old")
+        wait_for_bookings(old_client)
+        hotel.command_line(release, last, "release", "pause", "--drain")
+        wait_for_refusal(old_client, "PausedError")
+        booked_in_cents = booked_by(old_client)
+
+        hotel.edit(CONVERTERS)
+        new_client = hotel.spawn(today, last, "hotel", "new")
+        for member in hotel.members:
+            hotel.start(today, member)
+        assert "Active: release 2 (" in hotel.command_line(today, last, "release", "wait")
+        wait_for_refusal(old_client, "VersionError")
+        for leader in (first, last):
+            hotel.lead(leader)
+            wait_for_bookings(new_client)
+
+        # Each client repeats one call with its name as the key.
+        check_bookings(hotel, ["old", "new"], [old_client, new_client])
+        assert booked_by(old_client) == booked_in_cents
+
+
+def test_an_active_release_with_a_way_back_takes_a_rolling_upgrade(release, today, tmp_path):
+    keys = ["in cents", "old", "new"]
     with TypedCluster(tmp_path, module="hotel_server") as hotel, ThreadPoolExecutor(1) as pool:
         first, second, last = hotel.members
 
         def book_in_a_view():
-            while not stop.exists():
+            while not (tmp_path / "stop").exists():
                 keys.append(f"view/{len(keys)}")
                 assert hotel.ask(first, "book", key=keys[-1])
 
         hotel.start(release)
-        old_client = hotel.spawn(release, last, "hotel", "old")
-        wait_for_bookings(old_client)
-        hotel.edit({"HAS_CONVERTERS = False": "HAS_CONVERTERS = True"})
+        assert hotel.ask(first, "book", key="in cents")
+        hotel.edit(CONVERTERS | WAY_BACK)
+        hotel.start(release)
+        assert "Active: release 2 (" in hotel.command_line(release, last, "release", "wait")
+        clients = [hotel.spawn(release, last, "hotel", "old")]
+        wait_for_bookings(clients[0])
+
+        hotel.kill(first)  # so that it has entries to replay
         hotel.start(today, first)
-        new_client = hotel.spawn(today, last, "hotel", "new")
+        clients.append(hotel.spawn(today, last, "hotel", "new"))
         view = pool.submit(book_in_a_view)
         try:
-            wait_for_bookings(new_client)
+            wait_for_bookings(clients[1])
             for member in (second, last):
                 hotel.start(today, member)
             hotel.wait_for_upgrade()
             for leader in (first, last):
                 hotel.lead(leader)
-                wait_for_bookings(old_client)
-                wait_for_bookings(new_client)
+                for client in clients:
+                    wait_for_bookings(client)
         finally:
-            stop.touch()
+            (tmp_path / "stop").touch()
         view.result()
-        wait_until(lambda: not (old_client.running or new_client.running), "the clients end")
-        for client in (old_client, new_client):
-            assert "Traceback" not in client.output()
-            keys += booked_by(client)
-        expected = {"keys": sorted(keys), "kinds": ["Lee, Ann: 12.5"], "paid": 12.5 * len(keys)}
-        for member in hotel.members:
-            assert hotel.ask(member, "summary") == expected
-        assert hotel.log_lines(DIFFERS) == []
+        check_bookings(hotel, keys, clients)
+        assert hotel.log_lines("refused with") == []

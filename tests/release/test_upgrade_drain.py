@@ -85,9 +85,8 @@ def test_only_the_runs_of_a_leader_that_is_killed_in_the_drain_repeat(today, tmp
             slow_server.unlink()
             till.start(today, leader)
             code, text = wait_until(lambda: till.pause_after_drain(today, follower), "the pause")
-            # The new leader knows of the lost runs only if it was asked before their lease ended.
             lost_on = set(re.findall(r"on (n\d), whose process was lost", text))
-            assert lost_on == ({till.id(leader)} if code == RUNS_UNFINISHED else set()), text
+            assert (code, lost_on) == (RUNS_UNFINISHED, {till.id(leader)}), text
             assert till.mails() == mails_at_kill, "no task has begun since"
             ended = [mail.order for mail in mails_at_kill if mail.order not in interrupted]
             assert sorted(till.noted_orders(follower)) == sorted(ended)

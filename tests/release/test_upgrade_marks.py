@@ -53,6 +53,7 @@ def test_release_wait_follows_one_deployment_of_the_library_and_a_migration(
             return office.command_line(today, last, "release", "wait")
 
         assert f"with raft-http {release.name}" in wait()
+        office.command_line(release, last, "release", "pause", "--drain")
         office.edit(MARKED)
         for member in (first, second, last):
             office.start(today, member)

@@ -1,20 +1,24 @@
 """A state machine with converters. Version 2 has euros in place of cents, and splits a name.
 
 As a program, it is a client that books until the file `stop` exists, and prints each number.
+It repeats a booking that a pause or a version has refused.
 """
 
-import itertools
 import sys
+import time
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated
 
 from pydantic import BaseModel
 
-from rafthttp import Client, Removed, StateMachine, Was, command, query
+from rafthttp import Client, PausedError, Removed, StateMachine, VersionError, Was, command, query
 
 HAS_CONVERTERS = False
 """Whether this process has version 2."""
+
+HAS_WAY_BACK = False
+"""Whether its marks have `back=`, with which only the previous release can activate them."""
 
 
 def split(name):
@@ -23,11 +27,10 @@ def split(name):
 
 
 if HAS_CONVERTERS:
-    Price = Annotated[
-        Decimal,
-        Was(int, convert=lambda cents: Decimal(cents) / 100, back=lambda euros: int(euros * 100)),
-    ]
-    Name = Annotated[str, Removed(into=("first", "last"), convert=split, back="{} {}".format)]
+    to_cents = (lambda euros: int(euros * 100)) if HAS_WAY_BACK else None
+    join = "{} {}".format if HAS_WAY_BACK else None
+    Price = Annotated[Decimal, Was(int, convert=lambda cents: Decimal(cents) / 100, back=to_cents)]
+    Name = Annotated[str, Removed(into=("first", "last"), convert=split, back=join)]
 
     class Booking(BaseModel):
         price: Price
@@ -65,15 +68,19 @@ class Hotel(StateMachine):
 
 
 def book_until_stopped(name):
+    number = 0
     with Client(timeout=60) as client:
-        for number in itertools.count():
-            assert client.call_once(name, Hotel.book, name, ANN, ANN.price) == ANN
+        while not Path("stop").exists():
             key = f"{name}/{number}"
-            assert client.call(Hotel.book, key, ANN, ANN.price) == ANN
-            assert client.call(Hotel.price_of, key) == ANN.price
-            print("booked", key, flush=True)
-            if Path("stop").exists():
-                return
+            try:
+                assert client.call_once(name, Hotel.book, name, ANN, ANN.price) == ANN
+                assert client.call(Hotel.book, key, ANN, ANN.price) == ANN
+                print("booked", key, flush=True)
+                number += 1
+                assert client.call(Hotel.price_of, key) == ANN.price
+            except (PausedError, VersionError) as error:
+                print("refused with", type(error).__name__, flush=True)
+                time.sleep(0.2)
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ class Order(BaseModel):
 
 
 class Till(StateMachine):
-    version = oldest = 2 if HAS_EUROS else 1
+    version = 2 if HAS_EUROS else 1
     orders: dict[int, Order]
     count: int
 

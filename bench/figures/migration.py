@@ -3,9 +3,9 @@
     python -m bench.figures.migration [--quick]
 
 Three members under `rafthttp member` have 100,000 orders, which are dataclasses, and the default
-settings. They are restarted one by one, under a hold, with a release that renames, removes, retypes
-and builds an index. Then `release activate` runs. Meanwhile a client places 20 orders a second, and
-holds a lock with the default time to live. Each value is from one run.
+settings. They are restarted one by one, under a hold and a pause, with a release that renames,
+removes, retypes and builds an index. Then `release activate` runs. Meanwhile a client tries to
+place 20 orders a second, and holds a lock with the default time to live. Each value is of one run.
 Another release splits a name and turns cents into euros, in turns with converters and with a
 migration by hand. Its row compares the medians of their longest waits.
 A quick run has 5,000 orders.
@@ -28,7 +28,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.peers import converting_node, shop_node
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
-from rafthttp import AsyncClient, LockLostError, form_cluster
+from rafthttp import AsyncClient, LockLostError, PausedError, form_cluster
 
 ORDERS: Final = 100_000
 WAIT_SECONDS_GOAL: Final = 5.0
@@ -84,10 +84,19 @@ class _Cluster:
         return json.loads(status)["term"]
 
 
+async def _try_order(client: AsyncClient, release: Any) -> bool:
+    try:
+        await client.call(release.place, "ann", 1)
+    except PausedError:
+        return False
+    return True
+
+
 async def _place_orders(client: AsyncClient, release: Any, waits: list[float]) -> None:
     while True:
         began = time.monotonic()
-        await client.call(release.place, "ann", 1)
+        while not await _try_order(client, release):  # noqa: ASYNC110 - as a visitor does
+            await asyncio.sleep(_CALL_PAUSE_SECONDS)
         waits.append(time.monotonic() - began)
         await asyncio.sleep(_CALL_PAUSE_SECONDS)
 
@@ -101,6 +110,7 @@ async def _migrate(cluster: _Cluster, orders: int, first: Any, second: Any) -> _
         for _ in range(orders // _BATCH):
             await client.call(first.fill, _BATCH)
         await cluster.administer("release", "hold")
+        await cluster.administer("release", "pause")
         for number in range(3):
             await asyncio.to_thread(cluster.start, number, second)
             term = await cluster.wait_for_term()

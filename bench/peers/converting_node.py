@@ -26,7 +26,7 @@ class _FirstOrder:
 @dataclass
 class _MigratedOrder:
     price: Annotated[Decimal, Was(int)]
-    name: Annotated[str, Removed] = ""
+    name: Annotated[str, Removed(into=("first", "last"))] = ""
     first: str = ""
     last: str = ""
 
@@ -54,7 +54,7 @@ class First(StateMachine):
     @command
     def place(self, name: str, cents: int) -> None:
         """Store an order."""
-        if self.entry.version < 2:
+        if self.version < 2:
             order = self.order_class(cents, name)
         else:
             order = self.order_class(_to_euros(cents), "", *_split(name))

@@ -46,23 +46,23 @@ class Shop(StateMachine):
 
 class NextLabel(TypedDict):
     customer: Annotated[str, Renamed("name")]
-    fax: Annotated[str, Removed]
+    fax: Annotated[str, Removed(dropped=True)]
 
 
 class NextPlace(NamedTuple):
     customer: Annotated[str, Renamed("name")]
-    fax: Annotated[str, Removed] = ""
+    fax: Annotated[str, Removed(dropped=True)] = ""
 
 
 class NextOrder(pydantic.BaseModel, extra="allow"):
     customer: Annotated[str, Renamed("name")]
-    fax: Annotated[str, Removed] = ""
+    fax: Annotated[str, Removed(dropped=True)] = ""
     labels: tuple[int, NextLabel | None] = (0, None)
 
 
 class NextShop(StateMachine):
     version = 2
-    coupons: Annotated[list[NextOrder], Removed]
+    coupons: Annotated[list[NextOrder], Removed(dropped=True)]
     orders: Annotated[list[NextOrder], Renamed("items")]
     places: list[NextPlace]
     labels: dict[str, NextLabel]

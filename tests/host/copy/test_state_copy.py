@@ -23,7 +23,9 @@ from rafthttp.raft import MemorySnapshotStore, MemoryStore, restore_backup
 from rafthttp.raft.offline.backup_file import write_backup
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.storage.protocols import SnapshotMeta
-from rafthttp.state.replica.refusals import LackingCommandError
+from rafthttp.state.builtin.versions import BEGIN_PAUSE
+from rafthttp.state.encoding.methods import head_of
+from rafthttp.state.replica.refusals import EarlierCommandError, LackingCommandError
 
 QUICK = Config(
     heartbeat_timeout=0.1, election_timeout=0.1, leader_lease_timeout=0.1, trailing_logs=3
@@ -324,7 +326,9 @@ async def test_an_epoch_that_was_skipped_with_one_member_is_followed_with_the_ne
     monkeypatch.setattr(state_copy, "decode_records", lambda _: [Mock(index=1)])
     lacking = LackingCommandError("clear", index=1)
     monkeypatch.setattr(state_copy, "apply_entries", Mock(side_effect=lacking))
-    copy = state_copy.StateCopy(Mock(), Mock(), Mock(), reload=Mock(), reattach=Mock())
+    copy = state_copy.StateCopy(
+        Mock(), Mock(versions=(1, 1)), Mock(), reload=Mock(), reattach=Mock()
+    )
     follow_member(copy, records=[b"a deleted command"], is_ready=True)
     assert not copy.is_ready
 
@@ -332,10 +336,31 @@ async def test_an_epoch_that_was_skipped_with_one_member_is_followed_with_the_ne
     assert (copy.is_ready, copy.failure) == (True, None)
 
 
+async def test_a_copy_that_awaits_a_pause_is_ready_and_asks_once_for_the_state(monkeypatch):
+    command = Mock(index=1, data=b"a command of the earlier release")
+    pause = Mock(index=2, data=head_of(BEGIN_PAUSE))
+    monkeypatch.setattr(state_copy, "decode_records", lambda logs: logs)
+    monkeypatch.setattr(state_copy, "apply_entries", Mock(side_effect=EarlierCommandError("", 1)))
+    reload = Mock()
+    copy = state_copy.StateCopy(Mock(), Mock(versions=(2, 2)), Mock(), reload, reattach=Mock())
+    follow_member(copy, records=[command], is_ready=True)
+    assert (copy.is_ready, copy.failure, reload.call_count) == (True, None, 0)
+
+    copy.take(ToWorker(records=[pause]), 0)
+    # The member has skipped the command, too, and so sends the same entries again.
+    copy.take(
+        ToWorker(start=CopyStart(epoch=2, index=0, is_kept=True), records=[command, pause]), 0
+    )
+    while copy.is_busy or copy.epoch < 2:
+        copy.resume()
+        await asyncio.sleep(0)
+    assert reload.call_count == 1
+
+
 async def test_a_copy_that_differs_asks_each_new_member_for_its_state(monkeypatch, caplog):
     monkeypatch.setattr(state_copy, "_RELOAD_PAUSES", (0, 0))
     reload = Mock()
-    typed = Mock(history=Mock(index=0, checksum=1))
+    typed = Mock(history=Mock(index=0, checksum=1), versions=(1, 1))
     copy = state_copy.StateCopy(Mock(), typed, Mock(), reload=reload, reattach=Mock())
     for count in (1, 2):
         follow_member(copy, checksum=(0, 2))

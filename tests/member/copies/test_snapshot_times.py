@@ -84,6 +84,7 @@ class Notes(StateMachine):
 
 class MoreNotes(Notes):
     version = 2
+    oldest = 1
 
 
 class OnlyMoreNotes(Notes):

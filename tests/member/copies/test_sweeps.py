@@ -22,6 +22,7 @@ class Seats(StateMachine):
 
 class PricedSeats(Seats):
     version = 2
+    oldest = 1
     price: int = 10
 
 

@@ -37,6 +37,8 @@ def release(is_new):
             note: str = ""
 
     class Shop(StateMachine):
+        version = 2 if is_new else 1
+        oldest = 1
         orders: list[Order]
         others: list[Open]
         if is_new:

@@ -117,6 +117,7 @@ async def test_a_new_member_of_an_idle_cluster_shows_no_value_and_clients_ask_an
         assert PAUSE in (await run(old, "release", "wait", "--timeout", "0.01"))[1]
         with pytest.raises(PausedError, match=PAUSE):
             _ = new.state
+        new._typed.calls.ask_for_release = None  # that step could use up the short timeout
         with pytest.raises(TimedOutError, match=PAUSE) as raised:
             await new._typed.calls.wait_for_release(0.05)
         assert raised.value.outcome is Outcome.DEFINITE

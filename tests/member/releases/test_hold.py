@@ -26,6 +26,8 @@ class Seats(StateMachine):
 
 
 class NewSeats(StateMachine):
+    version = 2
+    oldest = 1
     taken: list[str]
     boxes: list[str]
 

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.slow
 
 class Short(StateMachine):
     version = 2
+    oldest = 1
     count: int = 0
 
     @command

@@ -1,4 +1,4 @@
-"""A cluster tries a migration before it logs it, and calls go on if the trial fails."""
+"""A cluster tries a migration before it logs it, and can go back if the trial fails."""
 
 import asyncio
 import dataclasses
@@ -18,8 +18,9 @@ import pytest
 from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.marked_shops import CleanOrder, CleanShop, FirstShop, MarkedShop
+from harness.state.shop_releases import why_not_ready
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import Node, RaftError, StateMachine, Was, command, migration
+from rafthttp import Node, PausedError, RaftError, Removed, StateMachine, Was, command, migration
 from rafthttp.interpreter import bare_fork
 from rafthttp.member.copies import repair
 from rafthttp.member.releases import trials
@@ -99,40 +100,68 @@ FAULTS = {
 }
 
 
-def is_migrated(nodes):
-    return all(type(node.state.total) is Decimal for node in nodes.running.values())
+class Notes(StateMachine):
+    texts: list[str]
+    drafts: list[str]
+
+    @command
+    def add(self, text: str) -> int:
+        self.texts.append(text)
+        return len(self.texts)
+
+
+class WithoutDrafts(Notes):
+    """A removal is the only release with a trial that can roll without a pause."""
+
+    version = 2
+    oldest = 1
+    drafts: Annotated[list[str], Removed(dropped=True)]
+
+
+def is_active(nodes):
+    return not any(node._typed.fsm.rules.differ for node in nodes.running.values())
 
 
 @pytest.mark.wide
-async def test_a_rolling_deployment_migrates_without_a_failed_call(tmp_path):
+async def test_a_removal_rolls_without_a_failed_call(tmp_path):
+    async with TypedNodes(tmp_path, Notes) as nodes:
+        await nodes.running[0].call(Notes.add, "first")
+        await deploy(nodes, WithoutDrafts, 0, 1)
+        new = nodes.running[0]
+        assert (await new.read()).texts == ["first"]
+        assert "n3" in await until_detail(new, "new release")
+        counts = [0, 1]
+
+        async def add():
+            while True:
+                counts.append(await new.call(Notes.add, "next"))
+
+        adding = asyncio.create_task(add())
+        await deploy(nodes, WithoutDrafts, 2)
+        await until(lambda: is_active(nodes), "the activation")
+        call_count = len(counts)
+        await until(lambda: len(counts) > call_count or adding.done(), "a further call")
+        assert not adding.done()
+        adding.cancel()
+
+        assert counts == list(range(len(counts)))
+
+
+@pytest.mark.wide
+async def test_a_migration_keeps_a_backup_and_its_marks_can_then_be_deleted(tmp_path):
     async with TypedNodes(tmp_path, FirstShop) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3, "555")
-        await deploy(nodes, MarkedShop, 0, 1)
+        await deploy(nodes, MarkedShop)
+        await until(lambda: is_active(nodes), "the migration")
         new = nodes.running[0]
-        assert (await new.read()).total == 3
-        assert "n3" in await until_detail(new, "new release")
-        numbers = [0]
-
-        async def order():
-            while True:
-                numbers.append(await new.call(MarkedShop.place, "bob", 1))
-
-        ordering = asyncio.create_task(order())
-        await deploy(nodes, MarkedShop, 2)
-        await until(lambda: is_migrated(nodes), "the migration")
-        count = len(numbers)
-        await until(lambda: len(numbers) > count or ordering.done(), "a further call")
-        assert not ordering.done()
-        ordering.cancel()
-
-        assert numbers == list(range(len(numbers)))
+        assert await new.call(MarkedShop.place, "bob", 1) == 1
         with pytest.raises(VersionError, match="removed"):
             await new.call(MarkedShop.add_coupon, "may")
         await deploy(nodes, CleanShop)
         for node in nodes.running.values():
             shop = await node.read()
             assert shop.orders[0] == CleanOrder("ann", Decimal(3))
-            assert shop.by_customer["bob"] == list(range(1, len(shop.orders)))
+            assert shop.by_customer["bob"] == [1]
 
     (backup,) = tmp_path.glob("*/migrations/*")
     assert open_backup(FirstShop, backup).items[0].fax == "555"
@@ -158,21 +187,23 @@ async def test_the_first_read_after_a_start_of_all_members_has_the_new_shape(tmp
 @pytest.mark.wide
 @pytest.mark.parametrize("machine", FAULTS, ids=lambda machine: machine.__name__)
 @pytest.mark.parametrize("size", [1, 3])
-async def test_a_failed_trial_leaves_calls_going_on_and_the_way_back(
+async def test_a_failed_trial_shows_no_value_and_leaves_the_way_back(
     tmp_path, caplog, machine, size
 ):
     caplog.set_level(logging.ERROR)
     async with TypedNodes(tmp_path, FirstShop, size) as nodes:
-        await nodes.running[0].call(FirstShop.add, "ann", 3)
+        await nodes.running[0].call(FirstShop.add, "ann", 3, "555")
         await deploy(nodes, machine)
         node = nodes.running[0]
 
-        assert (await patiently(node.read)).total == 3
         text = await until_detail(node, "its trial has failed")
-        assert await node.call(MarkedShop.place, "bob", 4, "555") == 1
+        with pytest.raises(PausedError):
+            _ = node.state
+        assert "serves nothing yet" in await why_not_ready(node)
 
         await deploy(nodes, FirstShop)
-        assert (await nodes.running[0].read()).items[1].fax == "555"
+        assert await nodes.running[0].call(FirstShop.add, "bob", 4) == 1
+        assert (await nodes.running[0].read()).items[0].fax == "555"
     assert re.search(FAULTS[machine], text), text
     assert re.search(FAULTS[machine], caplog.text)
     assert "secret" not in text
@@ -189,22 +220,29 @@ class Slow(MarkedShop):
 
 
 @pytest.mark.wide
-async def test_a_long_pause_waits_for_the_operator(tmp_path, run):
+async def test_a_removal_that_would_hold_up_calls_for_long_waits_for_the_operator(
+    tmp_path, run, monkeypatch
+):
+    run_in_process = trials.Trials._run_in_process
+
+    async def run_slowly(*arguments, **options):
+        await asyncio.sleep(1.0)
+        return await run_in_process(*arguments, **options)
+
     def shorten_timeout(_, node):
         node._runner.arguments = dataclasses.replace(node._runner.arguments, call_timeout=1.0)
 
-    async with TypedNodes(tmp_path, FirstShop, declare=shorten_timeout) as nodes:
-        await patiently(nodes.running[0].call, FirstShop.add, "ann", 3)
-        await deploy(nodes, Slow, 0, 1)
-        await patiently(nodes.running[0].read)
-        await deploy(nodes, Slow, 2)
+    monkeypatch.setattr(trials.Trials, "_run_in_process", run_slowly)
+    async with TypedNodes(tmp_path, Notes, declare=shorten_timeout) as nodes:
+        await patiently(nodes.running[0].call_once, "first", Notes.add, "first")
+        await deploy(nodes, WithoutDrafts)
         node = nodes.running[0]
         await until_detail(node, "Run `rafthttp release activate` at a quiet time")
-        assert (await node.read()).total == 3
+        assert await patiently(node.call_once, "second", Notes.add, "second") == 2
 
         code, text = await run(node, "release", "activate")
         assert (code, "The state from before is the backup" in text) == (0, True), text
-        await until(lambda: is_migrated(nodes), "the migration")
+        await until(lambda: is_active(nodes), "the activation")
 
 
 @pytest.mark.wide
@@ -225,8 +263,7 @@ async def test_a_fork_that_waits_for_a_lock_is_replaced_and_a_migration_may_slee
     async with TypedNodes(tmp_path, FirstShop, 1) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3)
         await deploy(nodes, Slow)
-        await patiently(nodes.running[0].read)
-        await until(lambda: is_migrated(nodes), "the migration")
+        assert (await patiently(nodes.running[0].read)).by_customer == {"ann": [0]}
     assert has_waited.exists()
 
 
@@ -239,14 +276,16 @@ async def patiently(function, *arguments):
 
 @pytest.mark.wide
 @pytest.mark.parametrize("size", [1, 3])
-async def test_under_a_hold_requests_get_the_old_state_and_activate_names_a_failure(
+async def test_under_a_hold_a_migration_shows_no_value_and_activate_names_a_failure(
     tmp_path, run, size
 ):
     async with TypedNodes(tmp_path, FirstShop, size) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3)
         await run(nodes.running[0], "release", "hold")
         await deploy(nodes, Raising)
-        assert type((await nodes.running[0].read()).total) is int
+        await until_detail(nodes.running[0], "A new release waits on n1")
+        with pytest.raises(PausedError):
+            _ = nodes.running[0].state
 
         code, text = await run(nodes.running[0], "release", "activate")
         assert (code, "secret ann" in text, "any hold stays" in text) == (1, True, True), text
@@ -336,6 +375,8 @@ async def test_the_first_command_on_a_single_member_is_written_by_the_new_rules(
             return repr(amount)
 
     class Second(First):
+        version = 2
+
         @command
         def pay(self, amount: Annotated[Decimal, Was(int, default=500)] = Decimal(5)) -> str:
             return repr(amount)
@@ -392,7 +433,8 @@ async def test_a_backup_that_is_nearly_done_when_its_trial_fails_is_removed(
         await node.call(FirstShop.add, "ann", 3)
     monkeypatch.setattr(repair, "sync_directory", sync_slowly)
     async with Node(Late, data_dir=tmp_path / "data") as node:
-        await node.read()
+        await until(has_name.exists, "the backup has its name")
+        await until(lambda: node._runner.parts().agreement.migrator.waits_for.is_trial_failed)
         has_failed.set()
         assert list((tmp_path / "data" / "migrations").iterdir()) == []
     caplog.clear()

@@ -1,59 +1,31 @@
-"""Calls that were encoded before an activation and a change of leader are applied once."""
+"""A call that was encoded before a converting release, and arrives after it, changes nothing."""
 
-import asyncio
+from decimal import Decimal
 
 import pytest
 
 from harness.servers.deployments import deploy
 from harness.servers.typed_nodes import TypedNodes
-from harness.state.linked_copies import LinkedHost
-from harness.state.split_shops import releases
+from harness.state.paused_shops import CentShop, EuroShop
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import AsyncClient
-
-OLD, NEW, _ = releases()
+from rafthttp import Outcome, VersionError
 
 
-def delay_entries(calls, waiting, may_go_on):
-    replicate = calls.replicate
+@pytest.mark.slow
+async def test_a_late_call_in_cents_is_refused_and_leaves_its_key_to_the_new_release(tmp_path):
+    async with TypedNodes(tmp_path, CentShop) as nodes:
+        await nodes.running[0].call(CentShop.add, 450)
+        old = nodes.running[0]._typed.fsm
+        method, entry = old.encode(CentShop.add, (100,), {})
+        await deploy(nodes, EuroShop)
+        node = nodes.running[0]
+        await until(lambda: not node._typed.fsm.rules.differ, "the activation")
 
-    async def replicate_later(entry, *request):
-        if b"Ann Lee" in entry:
-            waiting.append(entry)
-            await may_go_on.wait()
-        return await replicate(entry, *request)
+        answer = await node._typed.calls.replicate(entry, TIMEOUT_SECONDS, "key", None)
 
-    calls.replicate = replicate_later
-
-
-@pytest.mark.wide
-async def test_a_node_a_worker_and_clients_of_both_releases_make_one_plain_call(
-    tmp_path, monkeypatch
-):
-    async with TypedNodes(tmp_path, OLD.shop) as nodes, LinkedHost() as host:
-        await nodes.running[0].call(OLD.shop.add, OLD.ann)
-        leader = nodes.leader
-        followers = [number for number in nodes.running if number != leader]
-        await deploy(nodes, NEW.shop, *followers)
-        node = await host.start(nodes.running[followers[0]])
-        worker = await host.add(NEW.shop)
-        waiting = []
-        may_go_on = asyncio.Event()
-        for calls in (node._typed.calls, worker.typed.calls):
-            delay_entries(calls, waiting, may_go_on)
-        monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
-        async with AsyncClient([node.address], timeout=TIMEOUT_SECONDS) as client:
-            answers = asyncio.gather(
-                node._typed.calls.call(NEW.shop.add, [NEW.ann], {}, TIMEOUT_SECONDS),
-                worker.call(NEW.shop.add, NEW.ann),
-                client.call(NEW.shop.add, NEW.ann),
-                client.call_once("key", OLD.shop.add, OLD.ann),
-            )
-            await until(lambda: len(waiting) >= 4, "all calls have the earlier shape")
-            await deploy(nodes, NEW.shop, leader)
-            await until(lambda: not node._typed.fsm.rules.differ, "the activation")
-            may_go_on.set()
-            assert await answers == [NEW.ann, NEW.ann, NEW.ann, OLD.ann]
+        with pytest.raises(VersionError) as raised:
+            old.result(method, answer)
+        assert raised.value.outcome is Outcome.DEFINITE
+        assert await node.call_once("key", EuroShop.add, Decimal(1)) == 2
         for member in nodes.running.values():
-            assert (await member.read()).guests == [NEW.ann] * 5
-        await host.assert_equal(worker)
+            assert await member.call(EuroShop.total) == Decimal("5.50")

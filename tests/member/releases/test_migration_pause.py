@@ -17,16 +17,21 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import OverloadedError
 
 
-class Failing(EuroShop):
+class Failing(CentShop):
+    version = 2
+
     @migration(version=2)
     def fail(self) -> None:
         raise ValueError
 
 
-class Slow(EuroShop):
+class Slow(CentShop):
+    version = 2
+
     @migration(version=2)
-    def wait(self) -> None:
+    def add_tax(self) -> None:
         time.sleep(0.6)
+        self.orders[0].price += 45
 
 
 async def patiently(function, *arguments):
@@ -102,27 +107,6 @@ async def test_old_and_new_members_run_side_by_side_until_the_activation(tmp_pat
         assert await patiently(worker.call, EuroShop.total) == Decimal("5.50")
 
 
-@pytest.mark.slow
-async def test_a_start_without_the_pause_names_it(tmp_path, caplog):
-    async with TypedNodes(tmp_path, CentShop, 2) as nodes:
-        await patiently(nodes.running[0].call_once, "first", CentShop.add, 450)
-        await patiently(nodes.running[0].read)  # so its last snapshot covers the old command
-        await deploy(nodes, EuroShop, 0)
-    assert "begin with `rafthttp release pause --drain`" in caplog.text
-
-
-@pytest.mark.slow
-async def test_a_start_in_a_pause_warns_if_oldest_is_not_raised(tmp_path, caplog):
-    class Forgetful(EuroShop):
-        oldest = 1
-
-    async with TypedNodes(tmp_path, CentShop, 2) as nodes:
-        await pause_with_an_order(nodes.running[0])
-        await until_paused(nodes)
-        await deploy(nodes, Forgetful, 0)
-    assert "raise `oldest` to its `version`" in caplog.text
-
-
 @pytest.mark.wide
 async def test_a_failed_trial_leaves_the_pause_and_the_way_back(tmp_path):
     async with TypedNodes(tmp_path, CentShop) as nodes:
@@ -148,7 +132,7 @@ async def test_a_migration_that_outlasts_the_timeout_needs_no_operator(tmp_path)
         await until_paused(nodes)
         await deploy(nodes, Slow)
         await until_active(nodes)
-        assert await patiently(nodes.running[0].call, Slow.total) == Decimal("4.50")
+        assert await patiently(nodes.running[0].call, Slow.total) == 495
 
 
 @pytest.mark.slow

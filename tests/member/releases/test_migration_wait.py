@@ -1,7 +1,6 @@
 """A deployment learns how it has ended, and a corrected migration waits for all processes."""
 
 import re
-from typing import Annotated, Literal
 
 import pytest
 
@@ -10,7 +9,7 @@ from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import Node, ReplicaFailedError, StateMachine, Was, command, migration
+from rafthttp import Node, ReplicaFailedError, StateMachine, command, migration
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.node.member_process import feed
 from rafthttp.raft.errors import RaftError
@@ -140,36 +139,3 @@ async def test_a_start_warns_of_a_migration_that_was_edited_after_it_ran(tmp_pat
         async with Node(machine, data_dir=tmp_path, timeout=TIMEOUT_SECONDS) as node:
             await node.call(Guests.add, "Ann Lee")
     assert "keep_last_names() was edited after it ran" in caplog.text
-
-
-class Tickets(StateMachine):
-    statuses: list[Literal["open", "closed"]]
-
-    @command
-    def open(self) -> None:
-        self.statuses.append("open")
-
-
-class Solving(Tickets):
-    version = 2
-    statuses: list[
-        Annotated[
-            Literal["open", "solved"], Was(Literal["open", "closed"], convert=lambda _: "solved")
-        ]
-    ]
-
-
-@pytest.mark.slow
-async def test_wait_prints_the_warnings_of_the_trial_even_after_a_restart(tmp_path, run, caplog):
-    warning = "Solving.statuses has a stored value that has both the earlier and the new type"
-    async with TypedNodes(tmp_path, Tickets, size=1) as nodes:
-        await nodes.running[0].call(Tickets.open)
-        await deploy(nodes, Solving)
-        await nodes.running[0].call(Solving.open)
-        await until(lambda: f"the trial of the new release has warned: {warning}" in caplog.text)
-        await deploy(nodes, Solving)
-
-        code, text = await run(nodes.running[0], "release", "wait")
-
-    assert code == 0
-    assert f"Its trial has warned: {warning}" in text

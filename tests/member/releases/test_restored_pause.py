@@ -50,11 +50,13 @@ async def test_the_new_release_converts_the_backup_before_it_reads(tmp_path):
 
 @pytest.mark.slow
 async def test_a_release_that_cannot_convert_the_backup_stays_paused(tmp_path):
-    class Failing(EuroShop):
+    class Failing(CentShop):
+        version = 2
+
         @migration(version=2)
         def fail(self) -> None:
             raise ValueError
 
     async with await restore_paused(tmp_path, Failing) as node:
-        with pytest.raises(PausedError):  # it would take 450 cents for euros
+        with pytest.raises(PausedError):  # it would show the state without its migration
             await node.read()

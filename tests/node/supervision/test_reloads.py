@@ -5,20 +5,22 @@ import os
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from harness.waiting import until
 from rafthttp.member import data_dirs
 from rafthttp.node.supervision import reloads
 
 
 @asynccontextmanager
-async def supervisor(tmp_path, monkeypatch, reload=lambda: asyncio.sleep(0, "refused")):
+async def supervisor(tmp_path, monkeypatch, reload=lambda: asyncio.sleep(0, "refused"), **others):
     monkeypatch.chdir(tmp_path)  # the whole path may be too long for a socket
     for name in ("tmp", "other", "run"):
         (tmp_path / name).mkdir()
     monkeypatch.setattr(data_dirs, "_SHARED", "tmp")
     monkeypatch.setattr(reloads, "_POLL_SECONDS", 0.01)
     monkeypatch.setenv("RUNTIME_DIRECTORY", "run:second")
-    serving = asyncio.create_task(reloads.serve_reloads(reload))
+    serving = asyncio.create_task(reloads.serve_reloads(reload, **others))
     await until(lambda: files_in("tmp") and files_in("run"), "it listens")
     yield
     serving.cancel()
@@ -56,3 +58,22 @@ async def test_a_shell_finds_the_socket_after_a_cleaner_has_removed_it(tmp_path,
         path.unlink()
         await until(path.exists, "it listens again")
         assert await asyncio.to_thread(reloads.request_reload, os.getpid()) == "refused"
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+async def test_a_reload_names_a_forgotten_pause_and_waits_for_it(tmp_path, monkeypatch, is_paused):
+    notes = []
+    if not is_paused:
+        monkeypatch.setattr(reloads, "_PAUSE_SECONDS_MAX", 0.0)
+
+    def why_inactive():
+        return None if notes and is_paused else "n1 needs a pause"
+
+    async with supervisor(
+        tmp_path, monkeypatch, lambda: asyncio.sleep(0), why_inactive=why_inactive
+    ):
+        failure = await asyncio.to_thread(reloads.request_reload, os.getpid(), notes.append)
+
+    (note,) = notes
+    assert note.endswith("because n1 needs a pause")
+    assert failure == (None if is_paused else "the member has the new code, but n1 needs a pause")

@@ -7,7 +7,7 @@ from harness.waiting import wait_until
 
 MIGRATING = {
     "import rafthttp\n": "from typing import Annotated\nimport rafthttp\n",
-    "    job_pids: list[int]\n": "    job_pids: Annotated[list[int], rafthttp.Removed]\n",
+    "job_pids: list[int]\n": "job_pids: Annotated[list[int], rafthttp.Removed(dropped=True)]\n",
     "    # more methods\n": (
         "    version = 2\n\n"
         "    @rafthttp.migration(version=2)\n"
@@ -17,7 +17,7 @@ MIGRATING = {
 }
 WITHOUT_PUT = {
     "    @command\n    def put(": "    def put(",
-    "    # more methods\n": "    version = 2\n",
+    "    # more methods\n": "    version = 2\n    oldest = 1\n",
 }
 SERVERS = [
     pytest.param(gunicorn(workers=2), id="gunicorn"),
@@ -116,7 +116,7 @@ def test_reloads_under_a_pause_bring_a_release_without_code_for_the_past(tmp_pat
         assert first.try_call("write", "bob").status == 503
 
         for host in hosts:
-            edit(host, MIGRATING | {"    version = 2\n": "    version = oldest = 2\n"})
+            edit(host, MIGRATING)
             reload(host)
 
         done = release(first, "wait")

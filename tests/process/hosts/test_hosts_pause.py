@@ -46,7 +46,7 @@ Price = Annotated[Decimal, rafthttp.Was(int, convert=to_euros)]
 """
 EUROS = {
     "Price = int\n": IN_EUROS,
-    "    prices: list": "    version = oldest = 2\n    prices: list",
+    "    prices: list": "    version = 2\n    prices: list",
 }
 CACHE_ROUTES = {
     "fastapi_app.py": """
@@ -83,7 +83,7 @@ BLOCKING_RECIPE = {
     "await node.read()": "threaded.client.call(Ledger.sold)",
     "await asyncio.sleep": "time.sleep",
 }
-BLOCKED_BOOT = 'import threading; print("the boot is blocked"); threading.Event().wait()\n'
+PAUSE = "run `rafthttp release pause --drain`"
 
 
 def prepare(host):
@@ -340,51 +340,57 @@ def test_a_single_host_rolls_back_after_a_failed_trial(tmp_path):
         assert sold(host) == ["450", "25"]
 
 
-def test_a_reload_that_lacks_its_pause_names_it_and_loses_no_write(tmp_path):
-    with Hosts(tmp_path, WSGI, starts=False, is_patient=True) as hosts:
-        for host in hosts:
-            prepare(host)
-        hosts.start()
-        leader = hosts.leader()
-        host = hosts.others(leader)[0]
-        leader.call("sell", 450)
-        with Load([leader]) as load:
-            edit_to_euros(host)
-            done = host.run("-m", "rafthttp", "reload", str(host.master))
-            # It succeeds if no command has come since the snapshot. The next one ends the member.
-            assert done.returncode == 0 or "`rafthttp release pause --drain`" in done.stderr, (
-                done.stderr
-            )
-            host.wait_for_output("run `rafthttp release pause --drain`")
-            load.wait_for_more()
-        host.stop()
-        edit_to_cents(host)
-        host.start()
-        host.wait_ready()
-
-        written = {one.value for one in load.calls if one.name == PUT and one.reply.status == 200}
-        assert sold(host) == ["450"]
-        assert written <= {*host.read()}
-
-
-def test_a_reload_names_the_pause_if_its_member_stops_while_the_workers_boot(tmp_path):
-    server = supervised(gunicorn("--timeout", "0", workers=1), listens=True)
+@pytest.mark.parametrize("server", [UVICORN, WSGI], ids=["asgi", "wsgi"])
+def test_a_reload_that_lacks_its_pause_names_it_and_goes_on_after_it(tmp_path, server):
     with Hosts(tmp_path, server, starts=False, is_patient=True) as hosts:
         for host in hosts:
             prepare(host)
         hosts.start()
-        old, new, _ = hosts
-        new.wait_for_workers()
-        hosts.lead(old)
+        leader = hosts.leader()
+        new, last = hosts.others(leader)
+        leader.call("sell", 450)
         edit_to_euros(new)
-        new.edit("flask_app.py", "import threaded\n", BLOCKED_BOOT + "import threaded\n")
 
         with ThreadPoolExecutor() as pool:
-            reloading = pool.submit(new.run, "-m", "rafthttp", "reload", str(new.master))
-            new.wait_for_output("the boot is blocked")
-            old.call("sell", 450)
-            failed = reloading.result()
-        new.crash()
+            with Load([leader]) as load:
+                reloading = pool.submit(new.run, "-m", "rafthttp", "reload", str(new.master))
+                new.wait_for_output("has skipped the commands")
+                load.wait_for_more()
+            assert PAUSE in new.output()
+            assert new.request("GET", "/raft/readyz").status == 503
+            assert sold(leader) == ["450"]
+            assert not reloading.done()
+            pause(leader)
+            done = reloading.result()
 
-        assert failed.returncode == 1
-        assert "run `rafthttp release pause --drain`" in failed.stderr
+        assert (done.returncode, done.stdout) == (0, "reloaded\n"), done.stderr
+        new.wait_ready()
+        for host in (leader, last):
+            edit_to_euros(host)
+            reload(host)
+        done = release(new, "wait")
+        assert done.returncode == 0, done.stderr
+        written = {one.value for one in load.calls if one.name == PUT and one.reply.status == 200}
+        assert sold(new) == ["4.5"]
+        assert written <= {*new.read()}
+
+
+def test_workers_boot_with_a_log_that_they_cannot_replay_and_let_the_pause_through(tmp_path):
+    with Hosts(tmp_path, uvicorn(workers=1), starts=False, is_patient=True) as hosts:
+        for host in hosts:
+            prepare(host)
+        hosts.start()
+        leader = hosts.leader()
+        new = hosts.others(leader)[0]
+        leader.call("sell", 450)
+        assert sold(new) == ["450"]
+        new.crash()
+        edit_to_euros(new)
+        new.start()
+        new.wait_for_output(PAUSE)
+        assert new.request("GET", "/raft/readyz").status == 503
+
+        pause(leader)
+
+        new.wait_ready()
+        assert_paused(new, "sold")

@@ -10,6 +10,8 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 APPEND = "        self.writes.append(text)\n"
 STRICTER = f"        if len(text) > 3:\n            raise ValueError('too long')\n{APPEND}"
+FALSE_PROMISE = "    version = 2\n    oldest = 1\n"
+"""This says that the release has kept the old rule."""
 SERVERS = [
     pytest.param(gunicorn(workers=2), id="gunicorn"),
     pytest.param(uvicorn(workers=2), id="uvicorn"),
@@ -43,6 +45,7 @@ def test_a_killed_host_and_its_workers_get_the_state_back_or_answer_nothing(tmp_
         written = leader.read()
         host.crash()
         host.edit("shared.py", APPEND, STRICTER)
+        host.edit("shared.py", "    # more methods\n", FALSE_PROMISE)
         host.start()
         host.wait_ready()
         host.wait_for_workers()

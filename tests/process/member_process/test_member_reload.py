@@ -18,6 +18,7 @@ STARTED = "the member runs in process"
 FIELD = "    job_pids: list[int]\n"
 APPEND = "        self.writes.append(text)\n"
 STRICTER = f"        if len(text) > 3:\n            raise ValueError('too long')\n{APPEND}"
+SAME_RULES = "    version = 2\n    oldest = 1\n"
 UNFIT = {
     "a renamed field": ("    pids: list[int]\n", "job_pids"),
     "another type": ("    job_pids: dict[str, int]\n", "job_pids"),
@@ -60,6 +61,27 @@ def test_code_that_was_changed_in_place_and_does_not_fit_ends_nothing(host):
     host.wait_for_output("Worker exiting")
     host.wait_ready()
     assert (host.call("release"), host.read()) == ("two", ["a long text", *UNFIT])
+
+
+def test_an_edited_command_is_refused_beside_other_members_until_it_has_its_version(tmp_path):
+    with Hosts(tmp_path, supervised(gunicorn(workers=1)), size=2, starts=False) as hosts:
+        for host in hosts:
+            (host.code / "manage.py").unlink()
+        hosts.start()
+        host = hosts[0]
+        host.write("ann")
+        processes = host.member(), host.workers()
+        host.edit("shared.py", APPEND, "        self.writes += [text]\n")
+
+        refused = reload(host)
+
+        assert refused.returncode == 1
+        assert "the code of the command Ledger.write() has changed" in refused.stderr
+        assert (host.member(), host.workers()) == processes
+        host.edit("shared.py", FIELD, FIELD + SAME_RULES)
+        assert reload(host).returncode == 0
+        host.wait_ready()
+        assert host.read() == ["ann"]
 
 
 def test_a_refused_reload_advises_to_roll_back_before_it_advises_to_delete_the_data(host):
@@ -122,6 +144,10 @@ def test_the_replay_is_tried_if_the_old_member_can_take_no_snapshot(host):
     host.edit("shared.py", NODE, NODE + NO_ROOM_FOR_SNAPSHOTS)
     processes = start_and_write(host)
     host.edit("shared.py", APPEND, STRICTER)
+    refused = reload(host)
+    assert "keeps its old code" in refused.stderr
+    assert "the code of the command Ledger.write() has changed" in refused.stderr
+    host.edit("shared.py", FIELD, FIELD + SAME_RULES)
     refused = reload(host)
     assert "keeps its old code" in refused.stderr
     assert "the replay of the log differs" in refused.stderr

@@ -9,8 +9,9 @@ A new leader whose program is not active holds commands back until it has tried 
 does a sole member that has waited for the first command of its application.
 
 The leader refuses the application's commands while the members try a migration, and their callers
-repeat them. It refuses for good those that some member's release lacks. During a pause it
-writes them, because the replicas refuse them and answer their repetitions.
+repeat them. So does a leader whose release lacks the active rules, until another voter leads.
+It refuses for good those that some member's release lacks. During a pause it writes them, because
+the replicas refuse them and answer their repetitions.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from rafthttp.member.forwarding.admission import (
     CommandAdmission,
 )
 from rafthttp.raft.errors import DeletedCommandError, Outcome, RaftError, TimedOutError
-from rafthttp.raft.raft import Raft, apply_all
+from rafthttp.raft.raft import Raft, apply_all, is_only_voter
 from rafthttp.raft.types import State
 from rafthttp.state.replica.active_rules import find_called, is_of_application
 from rafthttp.state.replica.fsm import TypedFSM
@@ -196,6 +197,9 @@ class Proposer:
         self, raft: Raft, typed: TypedFSM[Any], data: bytes, timeout: float
     ) -> Any:
         if raft.state is State.LEADER:
+            if is_of_application(data) and not is_only_voter(raft):  # its caller repeats it
+                text = f"the leader {raft.id} serves nothing yet: {typed.why_inactive}"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE)
             typed.rules.check_writable(data)
         return await raft.apply(data, timeout=timeout)
 

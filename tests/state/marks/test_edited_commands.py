@@ -191,6 +191,20 @@ def test_an_edit_with_nothing_to_replay_becomes_active_and_is_then_the_measure(r
     assert members.first.fsm.rules.is_too_old
 
 
+def test_deleting_a_removed_argument_is_no_edit_and_later_edits_are_found(release):
+    def place(*more):
+        return "def place(self, name: str, price: int)", f"def place({', '.join(more)})"
+
+    kept = ("self", "name: str", "price: int")
+    members = Members(release(place(*kept, "note: str = ''")))
+    for later in (place(*kept, "note: Annotated[str, Removed(dropped=True)] = ''"), place(*kept)):
+        members.deploy(release(later))
+        assert not members.first.fsm.rules.is_too_old
+        members.activate()
+    members.deploy(release(("self.total += order", "self.total -= order")))
+    assert members.first.fsm.rules.is_too_old
+
+
 def test_members_tell_an_edit_from_the_same_code_and_from_code_without_source(release):
     first, same, edited = (Members(release(*one)).first.fsm for one in ([], [], TAX))
     assert sources_differ(first.source, edited.source)

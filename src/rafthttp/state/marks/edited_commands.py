@@ -43,6 +43,7 @@ class _Edits:
         """The names that the active release has for what this program calls differently."""
         for owner, names in fit.parts.items():
             marks = fit.marks_of(owner)
+            self._removed.update(names.former.gone)  # the release that deletes their marks
             for name, stored_name in names.matched.items():
                 if marks[name].is_removed:
                     self._removed.add(names.called[stored_name])

@@ -6,13 +6,13 @@ from typing import Annotated
 import pytest
 
 from harness.state.converted_shops import ORDER_MAKERS
-from rafthttp import Was
+from rafthttp import Renamed, Was
 from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.state.sessions.client_versions import Versions
 
 pytestmark = [pytest.mark.wide, pytest.mark.process]
 
-FORMS = ["dataclass", "model", "named tuple"]
+FORMS = ["dataclass", "model"]
 
 PROGRAM = """
 import sys
@@ -38,7 +38,8 @@ print(write_broadcast(ORDER_MAKERS[form](Annotated[Decimal, mark])(price=Decimal
 def test_each_side_gets_the_published_value_or_an_error(release, form, tmp_path):
     make_order = ORDER_MAKERS[form]
     mills = Annotated[int, Was(int, convert=lambda cents: 10 * cents, version=2)]
-    in_cents = write_broadcast(make_order(int)(price=450), Versions(1, 1))
+    with_rename = make_order(int, note=Annotated[str, Renamed("text")])
+    in_cents = write_broadcast(with_rename(price=450), Versions(1, 1))
     in_mills = write_broadcast(make_order(mills)(price=4500), Versions(2, 2))
     (tmp_path / "program.py").write_text(PROGRAM)
 

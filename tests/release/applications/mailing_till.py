@@ -46,13 +46,15 @@ class Till(StateMachine):
 
 node = Node(Till)
 
+NUMBER_IS_UNCHANGED = {"version": 2} if HAS_EUROS else {}  # the previous release lacks the keyword
+
 
 def send(number, euros):
     with MAILS.open("a") as file:
         file.write(f"{number} {euros:.2f} {os.environ['RAFTHTTP_ID']}\n")
 
 
-@node.task(attempts=1, concurrency=100)
+@node.task(attempts=1, concurrency=100, **NUMBER_IS_UNCHANGED)
 async def mail(number: int, price: Price) -> None:
     send(number, price if HAS_EUROS else to_euros(price))
     await asyncio.sleep(0.2)

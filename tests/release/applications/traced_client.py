@@ -9,7 +9,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from rafthttp import Client
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.opentelemetry import RaftHttpInstrumentor
-from rafthttp.features.queues.arguments import write_body
+from rafthttp.features.queues.arguments import TaskSignature
 
 
 def send(task, text):
@@ -19,11 +19,15 @@ def send(task, text):
         client.enqueue(task, text, delay=0.5)
 
 
+def fetch(text: str): ...
+
+
 def take(task, text):
     deliveries = SimpleQueue()
     consumer = ClientConsumer(client, deliveries.put)
     consumer.set_prefetch([f"task/{task}"], 1)
-    assert deliveries.get(timeout=60).body == write_body([text], {})
+    signature = TaskSignature(task, fetch)
+    assert signature.read(deliveries.get(timeout=60).body, signature.method.table) == (text,)
     consumer.close()
 
 

@@ -2,9 +2,11 @@
 
 import ast
 import asyncio
+import itertools
 import sys
 from datetime import UTC, datetime
 from decimal import Decimal
+from importlib.util import module_from_spec, spec_from_file_location
 
 import pytest
 
@@ -30,8 +32,8 @@ def name_of(member):
             return name
 
 
-async def release(*recipes, without=""):
-    """Return the first release, with the recipes' `Order` and their members of `Shop`."""
+def combine(*recipes, without=""):
+    """Return the first release as text, with the recipes' `Order` and members of `Shop`."""
     *imports, order, shop = ast.parse(FIRST).body
     for changed in ast.parse("\n".join(recipes)).body:
         if not isinstance(changed, ast.ClassDef) or changed.name not in ("Order", "Shop"):
@@ -42,12 +44,28 @@ async def release(*recipes, without=""):
             replaced = {without, *map(name_of, changed.body)}
             shop.body = [one for one in shop.body if name_of(one) not in replaced] + changed.body
             shop.keywords = changed.keywords
-    return await run_python("\n".join(map(ast.unparse, [*imports, order, shop])))
+    return "\n".join(map(ast.unparse, [*imports, order, shop]))
 
 
-async def half_deployed(new):
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    """Import what `combine` returns from a file, because only then are edited commands seen."""
+    numbers = itertools.count()
+
+    def load(*recipes, without=""):
+        path = tmp_path / f"shop_{next(numbers)}.py"
+        path.write_text(combine(*recipes, without=without))
+        spec = spec_from_file_location(path.stem, path)
+        module = module_from_spec(spec)
+        monkeypatch.setitem(sys.modules, path.stem, module)
+        spec.loader.exec_module(module)
+        return module
+
+    return load
+
+
+def half_deployed(old, new):
     """Return two copies with an order and a coupon. The first copy has the new release."""
-    old = (await release()).Shop
     members = Members(old, old)
     members.members[0] = members.first.restarted(new)
     members.call_on(members.members[1], old.add, "ann", 3, "555")
@@ -64,9 +82,9 @@ def finish(members):
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_an_addition_can_be_used_after_the_activation():
-    new = (await release(block(PAGE, "def pay"))).Shop
-    members = await half_deployed(new)
+def test_an_addition_can_be_used_after_the_activation(release):
+    new = release(block(PAGE, "def pay")).Shop
+    members = half_deployed(release().Shop, new)
     with pytest.raises(VersionError):
         members.call(new.pay, 0)
     shop = finish(members)
@@ -76,33 +94,35 @@ async def test_an_addition_can_be_used_after_the_activation():
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_renamed_parts_keep_their_values():
-    new = (await release(block(PAGE, "in place of items"), without="items")).Shop
-    members = await half_deployed(new)
+def test_renamed_parts_keep_their_values(release):
+    new = release(block(PAGE, "in place of items"), without="items").Shop
+    members = half_deployed(release().Shop, new)
     members.call(new.add, customer="bob", price=4)
     assert [order.customer for order in finish(members).orders] == ["ann", "bob"]
 
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_a_renamed_command_is_the_same_command():
-    new = (await release(block(PAGE, "in place of add"), without="add")).Shop
-    members = await half_deployed(new)
+def test_a_renamed_command_is_the_same_command(release):
+    new = release(block(PAGE, "in place of add"), without="add").Shop
+    members = half_deployed(release().Shop, new)
     members.call(new.place, "bob", 4)
     assert [order.name for order in finish(members).items] == ["ann", "bob"]
 
 
-async def test_a_removed_command_works_until_the_activation():
-    new = (await release(block(PAGE, "removed=True"))).Shop
-    members = await half_deployed(new)
+@pytest.mark.slow
+def test_a_removed_command_works_until_the_activation(release):
+    new = release(block(PAGE, "removed=True")).Shop
+    members = half_deployed(release().Shop, new)
     assert finish(members).coupons == ["may"]
     with pytest.raises(VersionError):
         members.call(new.add_coupon, "june")
 
 
-async def test_a_changed_rule_holds_from_the_activation():
-    new = (await release(block(PAGE, "oldest = 1"))).Shop
-    members = await half_deployed(new)
+@pytest.mark.slow
+def test_a_changed_rule_holds_from_the_activation(release):
+    new = release(block(PAGE, "oldest = 1")).Shop
+    members = half_deployed(release().Shop, new)
     members.call(new.add_coupon, "june")
     shop = finish(members)
     members.call(new.add_coupon, "july")
@@ -140,9 +160,9 @@ def deploy_in_a_pause(members, new):
     ],
     ids=["type", "default", "split", "merge"],
 )
-async def test_a_pause_converts_the_stored_orders(recipe, arguments, attribute, expected):
-    old = (await release()).Shop
-    new = (await release(recipe)).Shop
+def test_a_pause_converts_the_stored_orders(release, recipe, arguments, attribute, expected):
+    old = release().Shop
+    new = release(recipe).Shop
     members = Members(old, old)
     members.call(old.add, "ann lee", 450, "555")
     shop = deploy_in_a_pause(members, new)
@@ -152,9 +172,9 @@ async def test_a_pause_converts_the_stored_orders(recipe, arguments, attribute, 
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_a_pause_drops_the_removed_values():
-    old = (await release()).Shop
-    new = (await release(block(PAGE, "Removed(dropped=True)"))).Shop
+def test_a_pause_drops_the_removed_values(release):
+    old = release().Shop
+    new = release(block(PAGE, "Removed(dropped=True)")).Shop
     members = Members(old, old)
     members.call(old.add, "ann", 3, "555")
     shop = deploy_in_a_pause(members, new)
@@ -166,14 +186,14 @@ async def test_a_pause_drops_the_removed_values():
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_the_release_without_marks_opens_only_converted_data():
-    old = (await release()).Shop
-    clean = (await release(block(PAGE, "    price: Decimal\n"))).Shop
+def test_the_release_without_marks_opens_only_converted_data(release):
+    old = release().Shop
+    clean = release(block(PAGE, "    price: Decimal\n")).Shop
     members = Members(old, old)
     members.call(old.add, "ann", 3)
     with pytest.raises(ReplicaFailedError, match="has another type"):
         members.first.restarted(clean)
-    deploy_in_a_pause(members, (await release(NEW_TYPE)).Shop)
+    deploy_in_a_pause(members, release(NEW_TYPE).Shop)
     members.deploy(clean)
     members.call(clean.add, "bob", Decimal("4.5"))
     assert [repr(order.price) for order in members.first.state.items] == [
@@ -182,11 +202,70 @@ async def test_the_release_without_marks_opens_only_converted_data():
     ]
 
 
+WITHOUT_FAX = """
+@dataclass
+class Order:
+    name: str
+    price: int
+
+class Shop(StateMachine):
+    version = 2
+
+    @command
+    def add(self, name: str, price: int) -> None:
+        self.items.append(Order(name, price))
+"""
+
+WITHOUT_NAME = """
+@dataclass
+class Order:
+    price: int
+    first: str = ""
+    last: str = ""
+    fax: str = ""
+
+class Shop(StateMachine):
+    version = 2
+
+    @command
+    def add(self, price: int, first: str = "", last: str = "", fax: str = "") -> None:
+        self.items.append(Order(price, first=first, last=last, fax=fax))
+"""
+
+
 @pytest.mark.slow
-async def test_after_a_pause_commands_need_no_branch():
-    old = (await release()).Shop
+@pytest.mark.parametrize(
+    ("marked", "clean"),
+    [(block(PAGE, "Removed(dropped=True)"), WITHOUT_FAX), (block(PAGE, "def split"), WITHOUT_NAME)],
+    ids=["dropped", "split"],
+)
+def test_removed_lines_are_deleted_with_the_same_version_and_no_pause(release, marked, clean):
+    old = release().Shop
+    new = release(marked).Shop
+    members = Members(old, old)
+    members.call(old.add, "ann", 3)
+    deploy_in_a_pause(members, new)
+    members.members[0] = members.first.restarted(release(clean).Shop)
+    members.call_on(members.members[1], new.add_coupon, "may")
+    assert members.first.state.coupons == ["may"]
+    assert finish(members).items[0].price == 3
+
+
+@pytest.mark.slow
+def test_an_edited_command_replays_nothing_without_its_version(release):
+    old = release().Shop
+    edited = block(PAGE, "self.coupons.append(code.upper())").replace("version = 2", "")
+    members = Members(old, old)
+    members.call(old.add_coupon, "may")
+    with pytest.raises(ReplicaFailedError, match=r"add_coupon.*`version = 2` and `oldest = 1`"):
+        members.replayed(release(edited).Shop)
+
+
+@pytest.mark.slow
+def test_after_a_pause_commands_need_no_branch(release):
+    old = release().Shop
     recipes = [block(PAGE, "self.coupons.append(code.upper())"), INDEX]
-    new = (await release(*recipes)).Shop
+    new = release(*recipes).Shop
     members = Members(old, old)
     members.call(old.add, "ann", 3)
     members.call(old.add_coupon, "may")
@@ -220,9 +299,9 @@ class Order:
 
 @pytest.mark.slow
 @pytest.mark.varying
-async def test_one_recipe_converts_a_unit_a_time_zone_and_an_enum():
-    old = await release(WITH_TIME_AND_STATUS, PUT)
-    new = await release(block(PAGE, "def to_mills"), PUT)
+def test_one_recipe_converts_a_unit_a_time_zone_and_an_enum(release):
+    old = release(WITH_TIME_AND_STATUS, PUT)
+    new = release(block(PAGE, "def to_mills"), PUT)
     members = Members(old.Shop, old.Shop)
     noon_in_summer = datetime.fromisoformat("2026-07-01T12:00")
     members.call(old.Shop.put, old.Order("ann", 450, due=noon_in_summer, status=old.Status.CLOSED))
@@ -238,10 +317,10 @@ async def test_one_recipe_converts_a_unit_a_time_zone_and_an_enum():
 
 @pytest.mark.wide
 async def test_a_waiting_task_with_a_version_gets_the_new_unit_and_its_other_number(
-    tmp_path, monkeypatch, capsys
+    release, tmp_path, monkeypatch, capsys
 ):
-    first = await release(WITH_TIME_AND_STATUS)
-    second = await release(block(PAGE, "def to_mills"))
+    first = release(WITH_TIME_AND_STATUS)
+    second = release(block(PAGE, "def to_mills"))
 
     async def rafthttp(words):
         monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
@@ -262,7 +341,7 @@ async def test_a_waiting_task_with_a_version_gets_the_new_unit_and_its_other_num
     (backup,) = tmp_path.glob("*/migrations/*")
     assert open_backup(first.Shop, backup).items[0].price == 3
 
-    monkeypatch.setitem(sys.modules, "shop", await release(WITH_TIME_AND_STATUS, INDEX))
+    monkeypatch.setitem(sys.modules, "shop", release(WITH_TIME_AND_STATUS, INDEX))
     monkeypatch.chdir(tmp_path)
     backup.rename("monday.tar.gz")
     (await run_python(block(PAGE, "open_backup"))).test_the_index_has_every_order()

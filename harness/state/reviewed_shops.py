@@ -1,10 +1,8 @@
 """`Deployment`: one shop through several releases, with stored values and waiting tasks."""
 
-from harness.state.typed_members import Members
+from harness.state.senders import Senders
 from rafthttp import StateMachine, command
-from rafthttp.features.cluster_state import ClusterState
-from rafthttp.features.queues import operations
-from rafthttp.features.queues.arguments import TaskSignature, build_enqueue_call
+from rafthttp.features.queues.arguments import TaskSignature
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 
@@ -29,13 +27,13 @@ def _make_shop(kind, number, first_number, mixin):
     return Shop
 
 
-def make_task(kind):
+def make_task(kind, **options):
     """Return the signature of the task `bill`, whose parameter `value` has an annotation."""
 
     def bill(value): ...
 
     bill.__annotations__ = {"value": kind}
-    return TaskSignature("bill", bill)
+    return TaskSignature("bill", bill, **options)
 
 
 class Deployment:
@@ -47,7 +45,7 @@ class Deployment:
 
     def __init__(self, kind):
         self._task = make_task(kind)
-        self.members = Members(_make_shop(kind, 1, 1, _Nothing))
+        self.members = Senders(_make_shop(kind, 1, 1, _Nothing))
 
     @property
     def state(self):
@@ -64,16 +62,8 @@ class Deployment:
             self.members.call(type(self.state).send, value)
         else:
             task = self._task if writer == "view" else "bill"
-            if writer == "view" and version is None:
-                version = self.members.first.fsm.task_version
-            self._change(build_enqueue_call(task, [value], {}, 0, None, 0, None, version).operation)
+            self.members.enqueue(task, value, version=version or self.state.version)
         return max(self._list_waiting())
-
-    def dead_letter_all(self):
-        """Let each waiting task fail for the last time."""
-        cluster = self.members.first.fsm.cluster
-        for number in list(self._list_waiting()):
-            cluster.dead_letters[number] = self._list_waiting().pop(number)
 
     def try_release(self, kind, *, oldest=None, mixin=_Nothing):
         """Return the result of the next release's trial. By default, it needs a pause."""
@@ -82,11 +72,10 @@ class Deployment:
         return try_activation(fsm, TrialOrder(len(self.members.log), 0))
 
     def release(self, kind):
-        """Activate the next release, and return the warnings of its trial."""
+        """Activate the next release."""
         self._task = make_task(kind)
-        self.members.deploy(self.make_next(kind))
-        self.members.first.fsm.cluster.declare_task(self._task)
-        return self.members.activate()
+        self.members.deploy(self.make_next(kind), self._task)
+        self.members.activate()
 
     def read_tasks(self):
         """Return what the waiting tasks get under the active release."""
@@ -101,7 +90,3 @@ class Deployment:
 
     def _list_waiting(self):
         return self.members.first.fsm.cluster.message_queues["task/bill"].waiting
-
-    def _change(self, operation):
-        now_ns = self.members.log[-1].appended_at_ns
-        self.members.call(ClusterState.change_queues, now_ns, operations.encode(operation))

@@ -84,6 +84,7 @@ class _BaseClient(Generic[_Internals]):
         path: str = "/raft",
         headers: HeadersFactory | None = None,
         timeout: Duration | None = None,
+        version: int | None = None,
     ) -> None:
         needs_tls = False
         if isinstance(members, Sequence) and is_cluster_url(members):
@@ -100,7 +101,7 @@ class _BaseClient(Generic[_Internals]):
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         settings = ClientSettings.of(
-            members, key_file, tls, path, headers, timeout, needs_tls=needs_tls
+            members, key_file, tls, path, headers, timeout, needs_tls=needs_tls, version=version
         )
         self.internals: _Internals = self._internals_class(settings)
         """The rest of this package uses the client through this object. It is not public API."""
@@ -139,9 +140,12 @@ class Client(_BaseClient[ClientInternals]):
         headers: makes further headers, for members with `authorize`.
         timeout: seconds for one call, with all its attempts. Without it, a call has 10 s, and the
             commands and queries of a task wait out an outage. Either way, they wait out a pause.
+        version: that of the `StateMachine` for which this program was written. A `Node` gives it.
+            Otherwise tasks by name and broadcasts need it, once a release has converted values.
 
     Raises:
-        ConfigError: the URL, `timeout` or `path` is not valid. The first use checks the rest.
+        ConfigError: the URL, `timeout`, `path` or `version` is not valid. The first use checks the
+            rest.
     """
 
     _internals_class = ClientInternals
@@ -169,7 +173,7 @@ class Client(_BaseClient[ClientInternals]):
             RaftError: its `outcome` says whether the command may still be applied.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        call = invoke(self.internals.get_background, function, args, kwargs, None)
+        call = invoke(self.internals, function, args, kwargs, None)
         with tracing.call_span("call", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -183,7 +187,7 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
-        call = invoke(self.internals.get_background, function, args, kwargs, key)
+        call = invoke(self.internals, function, args, kwargs, key)
         with tracing.call_span("call_once", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -200,7 +204,7 @@ class Client(_BaseClient[ClientInternals]):
             TypeError: the method is a command.
             Exception: the other errors of `call`.
         """
-        call = invoke(self.internals.get_background, function, args, kwargs, None, is_stale=True)
+        call = invoke(self.internals, function, args, kwargs, None, is_stale=True)
         with tracing.call_span("call_stale", function):
             result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
@@ -286,7 +290,7 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        version = self.internals.settings.task_version
+        version = self.internals.settings.versions.oldest
         call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
         return send_task(self.internals.ask, call)
 
@@ -298,7 +302,9 @@ class Client(_BaseClient[ClientInternals]):
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         with tracing.send_span("publish"):
-            return self.internals.ask(build_publish_call(topic, value))
+            return self.internals.ask(
+                build_publish_call(topic, value, self.internals.settings.versions)
+            )
 
     @overload
     def subscribe(
@@ -360,7 +366,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a command or a query; see `Client.call`."""
-        call = await invoke_on_loop(self.internals.get_background, function, args, kwargs, None)
+        call = await invoke_on_loop(self.internals, function, args, kwargs, None)
         with tracing.call_span("call", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
@@ -374,7 +380,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
-        call = await invoke_on_loop(self.internals.get_background, function, args, kwargs, key)
+        call = await invoke_on_loop(self.internals, function, args, kwargs, key)
         with tracing.call_span("call_once", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
@@ -383,9 +389,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
-        call = await invoke_on_loop(
-            self.internals.get_background, function, args, kwargs, None, is_stale=True
-        )
+        call = await invoke_on_loop(self.internals, function, args, kwargs, None, is_stale=True)
         with tracing.call_span("call_stale", function):
             result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
@@ -463,7 +467,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        version = self.internals.settings.task_version
+        version = self.internals.settings.versions.oldest
         call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
         return await send_task_on_loop(self.internals.ask, call)
 
@@ -477,7 +481,9 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         with tracing.send_span("publish"):
-            return await self.internals.ask(build_publish_call(topic, value))
+            return await self.internals.ask(
+                build_publish_call(topic, value, self.internals.settings.versions)
+            )
 
     @overload
     def subscribe(

@@ -6,13 +6,14 @@ and before it encodes that call. So it remembers nothing that could be outdated.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from rafthttp.client.background import Background
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.sender import Sender
+from rafthttp.client.settings import ClientSettings
 from rafthttp.member.operations.client_format import SizeLimit
 from rafthttp.raft.config import ENTRY_SIZE_BYTES_CEILING
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
@@ -21,8 +22,15 @@ _SHARE_OF_TIMEOUT: Final = 0.1
 """The question may take this much of the client's timeout. The call itself reports an outage."""
 
 
+class _Internals(Protocol):
+    @property
+    def settings(self) -> ClientSettings: ...
+
+    def get_background(self) -> Background: ...
+
+
 def invoke(
-    get_background: Callable[[], Background],
+    internals: _Internals,
     function: object,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
@@ -31,16 +39,21 @@ def invoke(
     is_stale: bool = False,
 ) -> Invocation:
     """Return the `Invocation` for these arguments, or raise its errors."""
+    versions = internals.settings.versions
     try:
-        return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0)
+        return Invocation(
+            function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0, versions=versions
+        )
     except EntryTooLargeError:
         pass
-    limit = get_background().run(_ask_limit)
-    return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit)
+    limit = internals.get_background().run(_ask_limit)
+    return Invocation(
+        function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit, versions=versions
+    )
 
 
 async def invoke_on_loop(
-    get_background: Callable[[], Background],
+    internals: _Internals,
     function: object,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
@@ -49,12 +62,17 @@ async def invoke_on_loop(
     is_stale: bool = False,
 ) -> Invocation:
     """Do the same as `invoke`, and let the running event loop wait."""
+    versions = internals.settings.versions
     try:
-        return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0)
+        return Invocation(
+            function, args, kwargs, key, is_stale=is_stale, size_bytes_max=0, versions=versions
+        )
     except EntryTooLargeError:
         pass
-    limit = await get_background().run_on_loop(_ask_limit)
-    return Invocation(function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit)
+    limit = await internals.get_background().run_on_loop(_ask_limit)
+    return Invocation(
+        function, args, kwargs, key, is_stale=is_stale, size_bytes_max=limit, versions=versions
+    )
 
 
 async def _ask_limit(sender: Sender) -> int:

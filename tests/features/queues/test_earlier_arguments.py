@@ -31,7 +31,7 @@ def as_dataclass(for_tasks):
     class Marked:
         customer: Annotated[str, Renamed("name")]
         price: Annotated[Decimal, Was(int, for_tasks=for_tasks)]
-        fax: Annotated[str, Removed] = ""
+        fax: Annotated[str, Removed(dropped=True)] = ""
 
     return First, Marked
 
@@ -45,7 +45,7 @@ def as_model(for_tasks):
     class Marked(pydantic.BaseModel):
         customer: Annotated[str, Renamed("name")]
         price: Annotated[Decimal, Was(int, for_tasks=for_tasks)]
-        fax: Annotated[str, Removed] = ""
+        fax: Annotated[str, Removed(dropped=True)] = ""
 
     return First, Marked
 
@@ -59,7 +59,7 @@ def as_named_tuple(for_tasks):
     class Marked(NamedTuple):
         customer: Annotated[str, Renamed("name")]
         price: int if for_tasks else Annotated[Decimal, Was(int)]  # no tuple can be converted
-        fax: Annotated[str, Removed] = ""
+        fax: Annotated[str, Removed(dropped=True)] = ""
 
     return First, Marked
 
@@ -73,7 +73,7 @@ def as_typed_dictionary(for_tasks):
     class Marked(TypedDict):
         customer: Annotated[str, Renamed("name")]
         price: Annotated[Decimal, Was(int, for_tasks=for_tasks)]
-        fax: Annotated[str, Removed]
+        fax: Annotated[str, Removed(dropped=True)]
 
     return First, Marked
 
@@ -121,11 +121,11 @@ async def leave_messages(directory, order_class):
 def next_node(directory, order_class, seen):
     node = Node(shop_with(order_class, 2), data_dir=directory)
 
-    @node.task
+    @node.task(version=2)
     async def remind(
         order: order_class,
         text: Annotated[str, Renamed("note")],
-        copies: Annotated[int, Removed] = 1,
+        copies: Annotated[int, Removed(dropped=True)] = 1,
     ) -> None:
         seen[text] = order
 

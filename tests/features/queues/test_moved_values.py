@@ -7,12 +7,13 @@ from typing import Annotated
 
 import pytest
 
-from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of, to_euros
+from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of
 from harness.state.typed_members import Members
-from rafthttp import Removed, Was, migration
+from rafthttp import Removed, VersionError, Was, migration
 from rafthttp.features.queues.arguments import TaskSignature, write_body
 from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
-from rafthttp.features.queues.earlier_arguments import EarlierTypeError
+from rafthttp.features.queues.mark_ages import EarlierTypeError
+from rafthttp.features.queues.task_versions import Age, add_age
 from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.state.encoding.context import DecimalSettings
 
@@ -20,9 +21,9 @@ EUROS = Decimal("12.5")
 make_dataclass = ORDER_MAKERS["dataclass"]
 
 
-def with_waiting_task(kind, value):
+def with_waiting_task(kind, value, **options):
     shop = shop_of(kind)
-    members = Members(shop)
+    members = Members(shop, **options)
     members.call(shop.store, value)
     members.call(shop.remind)
     return members
@@ -58,7 +59,7 @@ def test_a_message_is_converted_until_the_marks_are_deleted(make):
         assert read(members, task_of(second), body) == (second(**new),)
     members.activate()
     members.call(shop.remind)
-    new_bodies = [last_body(members), write_body([second(**new)], {})]
+    new_bodies = [last_body(members), add_age(write_body([second(**new)], {}), Age(2, True))]
     for body in old_bodies + new_bodies:
         assert read(members, task_of(second), body) == (second(**new),)
     members.deploy(shop_of(clean, 2))
@@ -71,7 +72,7 @@ def test_a_message_is_converted_until_the_marks_are_deleted(make):
 
 def test_a_task_must_name_an_attribute_that_a_migration_moves():
     first = make_dataclass(int, name=str)
-    second = make_dataclass(int, first=str, name=Annotated[str, Removed])
+    second = make_dataclass(int, first=str, name=Annotated[str, Removed(into="first")])
 
     class Shop(shop_of(second, 2)):
         @migration(version=2)
@@ -131,7 +132,9 @@ def test_a_broadcast_is_converted_with_the_precision_of_commands():
     body = write_body([make_dataclass(int, name=str)(1250, "Ann Lee")], {})
     second = make_dataclass(Price, first=str, last=str, name=Name)
     with decimal.localcontext(prec=2):
-        assert build_value_reader(second)(body, DecimalSettings()) == second(EUROS, "Ann", "Lee")
+        assert build_value_reader(second)(body, decimals=DecimalSettings()) == second(
+            EUROS, "Ann", "Lee"
+        )
 
 
 def test_a_task_without_a_process_is_logged_after_a_minute_and_then_rarely(caplog):
@@ -160,40 +163,12 @@ def test_none_in_a_moved_item_is_a_value_only_before_the_move():
     assert read(members, task_of(second), last_body(members)) == (second(1),)
 
 
-@pytest.mark.parametrize("form", ["dataclass", "frozen model", "struct"])
-def test_subscribers_of_each_release_get_a_moved_value(form):
+@pytest.mark.parametrize("form", ["dataclass", "model"])
+def test_an_old_subscriber_without_a_version_does_not_take_euros_for_cents(form):
     make = ORDER_MAKERS[form]
-    first = make(int, name=str)
-    second = make(int, first=str, last=str, name=Name)
-    clean = make(int, first=str, last=str)
-    new = {"price": 1, "first": "Ann", "last": "Lee"}
-    published = second(**new)
-    body = write_broadcast(published)
-    assert build_value_reader(first)(body).name == "Ann Lee"
-    assert build_value_reader(second)(body) == second(**new) == published
-    assert build_value_reader(clean)(body).last == "Lee"
-
-
-@pytest.mark.parametrize(
-    ("back", "cause"),
-    [(None, "no mark with back="), (int, "raised ValueError"), (str.upper, "cannot have this")],
-)
-def test_a_broadcast_without_a_way_back_is_sent_with_one_warning(back, cause, caplog):
-    moved = Annotated[str, Removed(into="title", convert=str, back=back)]
-    order = make_dataclass(int, title=str, heading=moved)(1, "private")
-    for _ in range(2):
-        assert build_value_reader(type(order))(write_broadcast(order)) == order
-    (warning,) = caplog.messages
-    assert "Order.heading" in warning
-    assert cause in warning
-    assert "private" not in warning
-
-
-def test_an_old_subscriber_does_not_take_euros_for_cents():
-    without_back = Annotated[Decimal, Was(int, convert=to_euros)]
-    body = write_broadcast(make_dataclass(without_back)(Decimal(5)))
+    body = write_broadcast(make(Price)(price=Decimal(5)))
     with pytest.raises(TypeError, match="price"):
-        build_value_reader(make_dataclass(int))(body)
+        build_value_reader(make(int))(body)
 
 
 @pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
@@ -207,6 +182,17 @@ def test_during_a_merge_a_new_subscriber_gets_each_shape_as_it_was_published(mak
     assert read_value(write_broadcast(first(**earlier))) == second(**earlier)
     assert read_value(write_broadcast(second(**earlier))) == second(**earlier)
     assert read_value(write_broadcast(merged)) == merged
+
+
+def activate_in_doubt(members):
+    """Activate a release as raft-http 0.12 did if a migration may have moved a removed value."""
+    rules = members.first.fsm.rules.of[""]
+    description = rules.description()
+    removed = sorted(rules.fit.pending["Order"])
+    description.maybe_moved = {"Order": removed}
+    description.added_with = {"Order": dict.fromkeys(removed, rules.fit.added_parts("Order"))}
+    rules.description = lambda: description
+    members.activate_as_earlier()
 
 
 def migrated_by_steps(kind, step):
@@ -235,15 +221,15 @@ def test_a_task_keeps_a_value_that_has_maybe_moved_and_is_never_refused(make):
         return order.first
 
     old = first(price=1, name="Ann")
-    members = with_waiting_task(first, old)
+    members = with_waiting_task(first, old, library_version=18)
     bodies = [last_body(members), write_body([old], {})]
     shop = migrated_by_steps(second, move)
     members.deploy(shop)
-    members.activate()
+    activate_in_doubt(members)
     members.call(shop.remind)
     assert read(members, reads_new, last_body(members)) == (second(price=1, first="Ann"),)
     members.deploy(shop_of(second, 3, migrated=2))  # it has the mark, but not the migration
-    members.activate()
+    members.activate_as_earlier()
     for body in bodies:
         assert read(members, reads_new, body) == (second(price=1, name="Ann"),)
     members.deploy(shop_of(clean, 3, migrated=2))
@@ -252,27 +238,26 @@ def test_a_task_keeps_a_value_that_has_maybe_moved_and_is_never_refused(make):
 
 
 @pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
-def test_a_task_can_pass_a_value_that_has_maybe_moved_to_a_command(make, caplog):
+def test_a_command_refuses_a_value_that_has_maybe_moved_and_does_not_drop_it(make):
     first = make(int, name=str)
     second = make(int, name=Annotated[str, Removed])
-    members = with_waiting_task(first, first(price=1, name="Ann"))
+    members = with_waiting_task(first, first(price=1, name="Ann"), library_version=18)
     shop = migrated_by_steps(second, lambda order: order)
     members.deploy(shop)
-    members.activate()
+    activate_in_doubt(members)
     (order,) = read(members, task_of(second), last_body(members))
-    members.call(shop.store, order)
-    assert "removed Order.name, which is dropped" in caplog.text
+    with pytest.raises(VersionError, match=r"removed Order\.name"):
+        members.call(shop.store, order)
     assert order == second(price=1, name="Ann")
-    assert members.first.state.value == second(price=1)
 
 
 def test_a_mark_that_says_dropped_later_ends_the_doubt():
     first = make_dataclass(int, name=str)
     second = make_dataclass(int, name=Annotated[str, Removed])
     declared = make_dataclass(int, name=Annotated[str, Removed(dropped=True)])
-    members = with_waiting_task(first, first(1, "Ann"))
+    members = with_waiting_task(first, first(1, "Ann"), library_version=18)
     members.deploy(migrated_by_steps(second, lambda order: order))
-    members.activate()
+    activate_in_doubt(members)
     assert read(members, task_of(second), last_body(members)) == (second(1, "Ann"),)
     members.deploy(shop_of(declared, 2, migrated=2))
     assert read(members, task_of(declared), last_body(members)) == (declared(1),)
@@ -285,9 +270,9 @@ def test_a_value_that_has_maybe_moved_may_have_a_class_that_nothing_else_uses():
 
     first = make_dataclass(int, home=Address | str)
     second = make_dataclass(int, home=Annotated[Address | str, Removed])
-    members = with_waiting_task(first, first(1, Address("Leeds")))
+    members = with_waiting_task(first, first(1, Address("Leeds")), library_version=18)
     members.deploy(migrated_by_steps(second, lambda order: order))
-    members.activate()
+    activate_in_doubt(members)
     assert read(members, task_of(second), last_body(members)) == (second(1, Address("Leeds")),)
 
 

@@ -11,20 +11,25 @@ from harness.state.converted_shops import ORDER_MAKERS
 from harness.state.reviewed_shops import Deployment, make_task
 from rafthttp import Removed, Was
 from rafthttp.features.queues.arguments import write_body
-from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
+from rafthttp.features.queues.broadcast_values import (
+    OtherVersionError,
+    build_value_reader,
+    write_broadcast,
+)
 from rafthttp.features.queues.parts import ALL_MEMBERS
+from rafthttp.state.sessions.client_versions import Versions
 from rafthttp.state.values.packing import pack, unpack
 
 FirstLevel = IntEnum("Level", {"LOW": 1, "HIGH": 2})
 OldLevel = IntEnum("OldLevel", {"LOW": 1, "HIGH": 2})
 Level = IntEnum("Level", {"LOW": 2, "HIGH": 3})
-MarkedLevel = Annotated[Level, Was(OldLevel, convert=lambda old: Level[old.name])]
+MarkedLevel = Annotated[Level, Was(OldLevel, convert=lambda old: Level[old.name], version=2)]
 
 FirstPlan = Enum("Plan", {"SILVER": "silver", "GOLD": "gold"})
 OldPlan = Enum("OldPlan", {"SILVER": "silver", "GOLD": "gold"})
 Plan = Enum("Plan", {"GOLD": "gold", "PLATINUM": "platinum"})
 UPGRADED = {OldPlan.SILVER: Plan.GOLD, OldPlan.GOLD: Plan.PLATINUM}
-MarkedPlan = Annotated[Plan, Was(OldPlan, convert=UPGRADED.__getitem__)]
+MarkedPlan = Annotated[Plan, Was(OldPlan, convert=UPGRADED.__getitem__, version=2)]
 
 
 def read(kind, body):
@@ -49,18 +54,19 @@ def test_a_waiting_task_gets_the_converted_members_whoever_has_sent_it(make, wri
     shop.enqueue(old(price=FirstPlan.SILVER), writer)
     shop.enqueue(old(price=FirstPlan.GOLD), writer)
 
-    assert shop.release(new) == []
+    shop.release(new)
     shop.enqueue(new(price=Plan.GOLD), writer)
 
     expected = [Plan.GOLD, Plan.PLATINUM, Plan.GOLD]
     assert shop.read_tasks() == [new(price=plan) for plan in expected]
 
 
-def test_a_subscriber_converts_the_members_of_an_old_publisher_and_only_those():
+def test_a_subscriber_gets_only_the_members_of_a_new_publisher():
     read_value = build_value_reader(list[MarkedLevel])
 
-    assert read_value(write_broadcast([FirstLevel.HIGH])) == [Level.HIGH]
-    assert read_value(write_broadcast([Level.LOW])) == [Level.LOW]  # which is 2, too
+    with pytest.raises(OtherVersionError):
+        read_value(write_broadcast([FirstLevel.HIGH], Versions(1, 1)))
+    assert read_value(write_broadcast([Level.LOW], Versions(2, 2))) == [Level.LOW]  # also 2
 
 
 def test_a_writer_may_have_lacked_a_member_that_was_added_before_the_change():
@@ -96,7 +102,7 @@ def test_if_the_writer_had_neither_enum_exactly_the_trial_finds_the_doubt():
 
     (fault,) = shop.try_release(MarkedPlan).faults
 
-    assert "value has a value that has both the earlier and the new type" in fault
+    assert "value has a value from before its mark that has the new type already" in fault
 
 
 @pytest.mark.parametrize("is_alone", [True, False])
@@ -107,7 +113,10 @@ def test_an_enum_that_the_writer_had_beside_the_earlier_one_stays_itself(is_alon
     shop = Deployment(list[priority | severity])
     shop.enqueue([severity.LOW] if is_alone else [severity.LOW, priority.LOW], "view")
 
-    shop.release(list[Annotated[grown, Was(priority | grown, convert=lambda _: grown.NONE)]])
+    def convert(old):
+        return grown.NONE if isinstance(old, priority) else old
+
+    shop.release(list[Annotated[grown, Was(priority | grown, convert=convert, version=2)]])
 
     assert shop.read_tasks() == [[grown.LOW] if is_alone else [grown.LOW, grown.NONE]]
 
@@ -140,4 +149,4 @@ def test_where_they_cannot_the_trial_fails():
 
     (fault,) = shop.try_release(MarkedPlan).faults
 
-    assert "value has a value that has both the earlier and the new type" in fault
+    assert "value has a value from before its mark that has the new type already" in fault

@@ -15,7 +15,7 @@ from harness.queues.paused_cluster import (
 )
 from harness.state.paused_shops import CentShop, EuroShop, Price
 from harness.waiting import until
-from rafthttp import Client, Node, PausedError
+from rafthttp import Client, MissedBroadcastsError, Node, PausedError
 from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.features.queues import calls
 
@@ -216,7 +216,8 @@ def test_a_release_that_awaits_its_activation_takes_and_sends_none_of_its_values
         assert sorted(one.limit for one in shops.state.consumers.values()) == [0, 10, 10]
         await asyncio.sleep(0.5)
         await shops.on(1, lambda node: node.publish("paid", 900))
-        assert await receiving == Decimal(9)
+        with pytest.raises(MissedBroadcastsError, match="is of version 1"):
+            await receiving
 
     shops.loop.run(main())
 

@@ -20,7 +20,9 @@ async def test_slow_replication_is_no_stall(is_behind, advances, gives_up):
     in_copy = Consumer(fence=1)
     state = SimpleNamespace(consumer_of=lambda *_: in_copy)
     fsm = SimpleNamespace(holds_tasks=False)
-    cluster = SimpleNamespace(fsm=fsm, state=state, applied_index=1)
+    cluster = SimpleNamespace(
+        fsm=fsm, state=state, applied_index=1, wait_until=lambda _: asyncio.sleep(0)
+    )
     updates = []
 
     async def ask(call):
@@ -36,7 +38,8 @@ async def test_slow_replication_is_no_stall(is_behind, advances, gives_up):
 
     settings = SimpleNamespace(ttl=10, stop_seconds=1)
     jobs = SimpleNamespace(task_settings=settings, is_stop_requested=True)
-    runner = TaskRunner({}, cluster, SimpleNamespace(owner="n1"), jobs, None)
+    tasks = SimpleNamespace(owner="n1", start=lambda _, work: asyncio.create_task(work))
+    runner = TaskRunner({}, cluster, tasks, jobs, None)
     running = asyncio.create_task(runner.run(ask))
     await asyncio.sleep(3 * settings.ttl)
     assert any(update.leaves for update in updates) == gives_up

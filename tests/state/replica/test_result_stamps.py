@@ -74,7 +74,7 @@ async def test_no_result_and_no_exception_outlasts_a_conversion(call, later):
     cluster.activate()
 
     for name in ("add", "count", "find"):
-        with pytest.raises(ResultUnavailableError, match="has succeeded once.* converted values"):
+        with pytest.raises(ResultUnavailableError, match=r"has succeeded once.* converted values"):
             await call(cluster, name, getattr(later, name))
     with pytest.raises(CommandError, match="has raised an exception once"):
         await call(cluster, "refuse", later.refuse)

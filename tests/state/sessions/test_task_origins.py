@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import pytest
 
-from harness.state.converted_shops import ORDER_MAKERS, Name, Price, to_euros
+from harness.state.converted_shops import ORDER_MAKERS, Name, Price
 from harness.state.keyed_callers import Cluster
-from rafthttp import Removed, RequestReusedError, StateMachine, Was, command
+from rafthttp import Removed, RequestReusedError, ResultUnavailableError, StateMachine, Was, command
 from rafthttp.features.queues.arguments import TaskSignature, write_body
 from rafthttp.features.queues.converted_arguments import ConversionWatch
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand
@@ -21,6 +21,7 @@ from rafthttp.state.sessions.snapshot import TableSnapshot, split
 from rafthttp.state.sessions.task_origins import calling_as_task
 
 EUROS = Decimal("4.5")
+APPLIED = "the first call is applied, and its result is from before the conversion"
 
 
 def shop_with(kind, number):
@@ -47,7 +48,7 @@ class Site:
     def __init__(self, kind, value, way):
         self.kind = kind
         self.shop = shop_with(kind, 1)
-        self.cluster = Cluster(self.shop, self.shop)
+        self.cluster = Cluster(self.shop)
         self.body = write_body([value], {})
         self.way = way
 
@@ -65,7 +66,7 @@ class Site:
 
         rules = self.cluster.first.fsm.rules.of[""]
         watch = ConversionWatch()
-        (value,) = TaskSignature("bill", bill).read(
+        (value,) = TaskSignature("bill", bill, version=self.shop.version).read(
             self.body, rules.table, fit=rules.fit, watch=watch
         )
         with calling_as_task("task/bill", message, watch.checksum):
@@ -76,6 +77,8 @@ class Site:
             return await getattr(self.cluster, self.way)("key", getattr(self.shop, name), *args)
         except RefusedCommand as refused:
             raise refused.args[0] from None
+        except ResultUnavailableError:
+            return APPLIED
 
     async def book(self, message=1):
         with self.attempt(message) as value:
@@ -101,10 +104,10 @@ def site(way):
     assert len(site.booked) == 1
 
 
-async def test_the_task_gets_its_first_result_in_the_new_type(site):
+async def test_the_task_learns_that_its_first_call_is_applied(site):
     for _ in range(2):
         with site.attempt() as price:
-            assert [await site.call(price), await site.call(price)] == [EUROS, EUROS]
+            assert [await site.call(price), await site.call(price)] == [APPLIED, APPLIED]
     assert site.booked == [EUROS]
 
 
@@ -130,7 +133,7 @@ async def test_a_call_that_differs_in_an_unchanged_argument_is_refused(site):
 
 async def test_a_second_call_with_the_key_of_the_first_is_refused(site):
     with site.attempt() as price:
-        assert await site.call(price) == EUROS
+        assert await site.call(price) == APPLIED
         with pytest.raises(RequestReusedError):
             await site.call(2 * price)
 
@@ -173,16 +176,17 @@ async def test_a_key_has_no_origin_until_all_members_store_it(way, monkeypatch):
 
 
 async def test_a_task_repeats_its_call_between_two_later_releases(way):
-    site = Site(int, 450, way)
-    site.release(Price)
+    text = Annotated[str, Was(int, convert=str)]
+    first, second, third = (
+        make_dataclass("Order", [("price", price), ("seat", seat)])
+        for price, seat in [(int, int), (Price, int), (Price, text)]
+    )
+    site = Site(first, first(450, 7), way)
+    site.release(second)
     await site.book()
-
-    def spell(price):
-        return f"{to_euros(price) if isinstance(price, int) else price} EUR"
-
-    site.release(Annotated[str, Was(int | Decimal, convert=spell)])
-    assert await site.book() == "4.5 EUR"
-    assert site.booked == ["4.5 EUR"]
+    site.release(third)
+    assert await site.book() == APPLIED
+    assert site.booked == [third(EUROS, "7")]
 
 
 async def test_a_converted_value_may_stand_where_any_type_is_allowed(way):
@@ -191,7 +195,7 @@ async def test_a_converted_value_may_stand_where_any_type_is_allowed(way):
         await site.call(price, 0, {"price": price, "note": "a"})
     site.release(Price)
     with site.attempt() as price:
-        assert await site.call(price, 0, {"price": price, "note": "a"}) == EUROS
+        assert await site.call(price, 0, {"price": price, "note": "a"}) == APPLIED
     with site.attempt() as price, pytest.raises(RequestReusedError):
         await site.call(price, 0, {"price": price, "note": "b"})
 
@@ -205,7 +209,7 @@ async def test_a_task_repeats_its_call_after_a_split_and_a_new_type(form, way):
     await site.book()
     site.release(list[second])
     converted = [second(price=EUROS, seat="A1", first="Ann", last="Lee")]
-    assert await site.book() == converted
+    assert await site.book() == APPLIED
     assert site.booked == [converted]
 
 
@@ -251,7 +255,7 @@ async def test_a_task_repeats_its_call_in_a_new_unit(way):
     site = Site(first, first(2), way)
     await site.book()
     site.release(second)
-    assert await site.book() == second(seconds=120)
+    assert await site.book() == APPLIED
     assert site.booked == [second(seconds=120)]
 
 
@@ -263,4 +267,4 @@ async def test_a_snapshot_keeps_the_origin(site):
     table, _ = split(io.BytesIO(data.getvalue()))
     assert table._keys_size == sessions._table._keys_size
     sessions.adopt(table)
-    assert await site.book() == EUROS
+    assert await site.book() == APPLIED

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, cast
 from rafthttp.client.background import Background
 from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.sender import Sender
+from rafthttp.client.settings import ClientSettings
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners, TopicListener
@@ -24,6 +25,9 @@ _log: Final = logging.getLogger("rafthttp.queues")
 
 
 class _HasBackground(Protocol):
+    @property
+    def settings(self) -> ClientSettings: ...
+
     def get_background(self) -> Background: ...
 
 
@@ -72,7 +76,10 @@ def get_listener_loop(client: _QueueClient, *, blocks: bool) -> ListenerLoop:
         return run(lambda _sender: work())
 
     listeners = _get_queues(background).listeners
-    return ListenerLoop(listeners, background.post, run_on_thread, background.sender.timeout)
+    versions = client.internals.settings.versions
+    return ListenerLoop(
+        listeners, background.post, run_on_thread, background.sender.timeout, versions
+    )
 
 
 class ClientListener:

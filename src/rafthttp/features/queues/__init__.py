@@ -15,10 +15,11 @@ docs/internals/recipes.md.
 - Broadcasts: `ring`, `listeners`, `audience`, `subscription` and `marks`.
 - The body of a message: `arguments` and `broadcast_values`.
 - Messages that outlast a release of the application. Skip these unless you work on releases.
-    - What a writer adds: `parts`, `task_versions`, `moved_values`, `retyped_parts` and
-      `earlier_broadcasts`.
-    - How a reader converts: `earlier_arguments`, `converted_arguments` and `replaced_enums`.
-    - What a trial checks, and the warnings: `waiting_tasks`, `declared_tasks`,
-      `unmarked_parameters` and `subscriber_warnings`.
+    - What a writer adds: `parts`, `task_versions`, `broadcast_versions` and `retyped_parts`.
+    - Which writers a member admits: `writer_checks`.
+    - How a reader converts or refuses: `earlier_arguments`, `mark_ages`, `moved_values`,
+      `converted_arguments` and `replaced_enums`.
+    - What a trial checks, and what the cluster records: `waiting_tasks`, `declared_tasks` and
+      `noted_marks`.
 - For operators: `report`, `terminal`, `fullness` and `unserved`.
 """

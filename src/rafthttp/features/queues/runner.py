@@ -18,6 +18,7 @@ from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.consumer import ConsumerLease, Delivery, QueueConsumer
 from rafthttp.features.queues.converted_arguments import ConversionWatch
+from rafthttp.features.queues.noted_marks import note_marks
 from rafthttp.features.queues.operations import Update
 from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
@@ -111,6 +112,10 @@ class TaskRunner:
             self._take_messages()
         ask = partial(self._ask_or_notice_failure, ask)
         consuming = start_task(self._consumer.run(ask, self._tasks.owner))
+        signatures = [task.signature for task in self._tasks_by_queue.values()]
+        noting = self._tasks.start(
+            "records the marks of tasks", note_marks(self._cluster, signatures)
+        )
         try:
             await asyncio.wait([consuming, self._copy_failed], return_when="FIRST_COMPLETED")
             if consuming.done():
@@ -122,6 +127,7 @@ class TaskRunner:
                 await self._stop_consuming(consuming)
             finally:
                 consuming.cancel()
+                noting.cancel()
                 if self._awaiting_activation is not None:
                     self._awaiting_activation.cancel()
 
@@ -268,8 +274,9 @@ class TaskRunner:
         rules = self._fsm.rules.of[self._fsm.application._prefix]
         conversion = ConversionWatch()
         try:
+            noted = self._cluster.state.task_marks.get(task.signature.name)
             arguments = task.signature.read(
-                delivery.body, rules.table, fit=rules.fit, watch=conversion
+                delivery.body, rules.table, fit=rules.fit, noted=noted, watch=conversion
             )
         except MemoryError:  # the arguments may well fit
             raise

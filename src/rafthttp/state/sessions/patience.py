@@ -34,6 +34,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.state.sessions.attempts import Attempts, Effect, NoAccessError, Pace
+from rafthttp.state.sessions.client_versions import is_outdated
 from rafthttp.state.sessions.pause_wait import PauseWait
 
 _T = TypeVar("_T")
@@ -141,14 +142,18 @@ class _PatientAttempts(Attempts):
 
     def pause_after(self, error: RaftError) -> float:
         """Return the seconds until the next attempt, or raise the error that ends the call."""
-        if not self.may_repeat(error):
+        # An outdated client waits as in a pause, until its deployment gives the task to new code.
+        cause = PausedError(str(error), outcome=error.outcome) if is_outdated(error) else error
+        if not self.may_repeat(cause):
             raise self.final(error)
-        self._note_pause(error)
+        self._note_pause(cause)
         if self._patience.gives_up(is_paused=self._pause_wait is not None):
             raise self.final(error)
         if not self._has_warned:
             self._has_warned = True
             awaited = "the cluster answers" if self._pause_wait is None else "the pause ends"
+            if is_outdated(error):
+                awaited = "it is replaced"
             _log_limit.warn(_log, f"a worker waits until {awaited}: %s", one_line(str(error)))
         return self.next_pause(now=0)
 

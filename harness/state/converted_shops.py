@@ -29,11 +29,6 @@ def split(name):
     return first, last
 
 
-def join(first, last):
-    """Return the whole name."""
-    return f"{first} {last}".strip()
-
-
 Price = Annotated[Decimal, Was(int, convert=to_euros)]
 Name = Annotated[str, Removed(into=("first", "last"), convert=split)]
 

@@ -41,8 +41,8 @@ def to_euros(cents: int) -> Decimal:
 
 class Shop(StateMachine):
     version = 2
-    prices: list[Annotated[Decimal, Was(int, convert=to_euros)]]
-    owner: Annotated[str, Removed] = "Ada Lovelace"
+    prices: list[Annotated[Decimal, Was(int, convert=to_euros, version=2)]]
+    owner: Annotated[str, Removed(into="surname")] = "Ada Lovelace"
     surname: str = ""
 
     @migration(version=2)

@@ -56,7 +56,7 @@ class Counter(StateMachine):
 class Sale:
     customer: Annotated[str, Renamed("name")]
     price: Annotated[Decimal, Was(int, for_tasks=Decimal)]
-    fax: Annotated[str, Removed] = ""
+    fax: Annotated[str, Removed(dropped=True)] = ""
 
 
 class Sales(StateMachine, migrated=2):

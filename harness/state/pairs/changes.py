@@ -124,7 +124,7 @@ LISTED_CHANGES = {
         _STATUS._replace(
             declarations=declare_enum("Status", OPEN="open", DONE="done", LOST="lost")
         ),
-        "dict(status=Status(getattr(status, 'value', status)))",
+        "dict(status=Status(status.value) if isinstance(status, Enum) else status)",
     ),
     "allow None": Change(
         _CENTS, _CENTS._replace(attributes=("price: int | None",)), "dict(price=price)"

@@ -39,6 +39,7 @@ class MoreSeats(StateMachine):
     """The next release: a new argument, two new fields, a new rule, a new command."""
 
     version = 2
+    oldest = 1
     taken: dict[str, NotedBooking]
     freed: int
 

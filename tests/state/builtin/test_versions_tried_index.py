@@ -6,6 +6,7 @@ import pytest
 
 from harness.state.marked_shops import FirstShop, MarkedShop
 from harness.state.typed_members import Members
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.encoding.schema import PassedTrial
 
@@ -18,10 +19,10 @@ def test_a_command_between_the_trial_and_the_activation_voids_it() -> None:
     tried_index = len(members.log)
     activation = members.first.fsm.rules.activation(PassedTrial(tried_index, 0, tried_index + 1))
 
-    members.call(MarkedShop.place, "ann", 3)
+    members.call(ClusterState.begin_drain)
     members.apply(activation)
 
-    assert members.call(MarkedShop.active_version) == 1
+    assert members.first.fsm.rules.of[""].version == 1
     assert type(members.first.state.total) is int
     members.activate()
     assert type(members.first.state.total) is Decimal

@@ -14,6 +14,8 @@ from harness.state.converted_shops import ORDER_MAKERS, shop_of, to_euros
 from harness.state.typed_members import Members
 from rafthttp import Removed, StateMachine, Was, command, migration
 
+pytestmark = pytest.mark.slow
+
 
 def was(kind, earlier, convert, **keywords):
     return Annotated[kind, Was(earlier, convert=convert, version=2, **keywords)]

@@ -7,7 +7,10 @@ import pytest
 
 from harness.state.converted_shops import to_euros
 from harness.state.reviewed_shops import Deployment
-from rafthttp import Was
+from harness.state.typed_members import Members
+from rafthttp import StateMachine, Was, command
+
+pytestmark = pytest.mark.slow
 
 OldPlan = Literal["silver", "gold"]
 UPGRADED = {"silver": "gold", "gold": "platinum"}
@@ -52,3 +55,19 @@ def test_a_task_that_waits_through_two_changes_is_refused_if_the_first_mark_is_g
     (fault,) = shop.try_release(was(str, Decimal, str, 3)).faults
 
     assert "waits for the task bill" in fault
+
+
+def test_a_release_that_converts_only_a_result_has_a_trial_for_the_waiting_tasks():
+    def shop(number, kind):
+        class Shop(StateMachine):
+            version = number
+
+            @command
+            def quote(self) -> kind: ...
+
+        return Shop
+
+    members = Members(shop(1, int))
+    members.deploy(shop(2, Price))
+
+    assert members.first.fsm.rules.needs_trial

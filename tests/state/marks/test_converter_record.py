@@ -10,6 +10,8 @@ from harness.state.typed_members import Members
 from rafthttp import Renamed, ReplicaFailedError, StateMachine, Was
 from rafthttp.state.builtin.versions import AGES_SINCE
 
+pytestmark = pytest.mark.slow
+
 
 def to_seconds(minutes):
     return minutes * 60

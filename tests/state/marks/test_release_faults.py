@@ -16,6 +16,8 @@ from rafthttp.state.builtin.versions import AGES_SINCE
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks
 from rafthttp.testing import open_backup
 
+pytestmark = pytest.mark.slow
+
 OldStatus = Literal["open", "closed"]
 Status = Literal["open", "solved"]
 OldLevel = IntEnum("OldLevel", {"LOW": 1, "HIGH": 2})

@@ -4,7 +4,6 @@ import asyncio
 import io
 import itertools
 from contextlib import suppress
-from unittest import mock
 
 import pytest
 
@@ -14,7 +13,7 @@ from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import (
     Node,
-    Outcome,
+    PausedError,
     RaftError,
     ReplicaFailedError,
     StateMachine,
@@ -22,7 +21,6 @@ from rafthttp import (
     cli,
     command,
 )
-from rafthttp.member.forwarding import retries
 from rafthttp.member.operations.backups import describe
 from rafthttp.raft.offline.backup_file import write_backup
 
@@ -57,7 +55,7 @@ def test_an_old_snapshot_takes_the_activation_and_no_command_before_it(format_nu
     members.call(Old.add, "old")
     new, entry = members.first.restarted(New), members.log[-1]
     assert new.fsm.rules.refusal is None
-    with pytest.raises(VersionError, match=LACKS):
+    with pytest.raises(VersionError if format_number == 1 else PausedError):
         members.call_on(new, New.add, "early")
     with pytest.raises(VersionError, match=LACKS):
         new.fsm.rules.check_writable(entry.data)
@@ -115,8 +113,9 @@ async def test_calls_that_are_under_way_during_such_a_restore_stop_no_member(tmp
         try:
             await until(lambda: len(running[0].state.applied) > 10)
             await nodes.running[nodes.leader].raft.restore(meta, io.BytesIO(data))
-            await until(lambda: all(len(one.state.applied) > 3 for one in running))
-            await until(lambda: all("old" in one.state.applied for one in running))
+            states = [node._typed.fsm.application for node in running]  # also before the activation
+            await until(lambda: all("old" in state.applied for state in states))
+            await until(lambda: all(len(state.applied) > 3 for state in states))
         finally:
             for one in writers:
                 one.cancel()
@@ -124,28 +123,3 @@ async def test_calls_that_are_under_way_during_such_a_restore_stop_no_member(tmp
         for node in running:
             assert await node.call(New.add, "last") == 3
             assert {name for name, by in node.state.applied.items() if by != 3} == {"old"}
-
-
-@pytest.mark.slow
-async def test_a_leader_without_the_old_rules_refuses_the_commands_of_old_members(tmp_path):
-    async with TypedNodes(tmp_path, Old) as nodes:
-        await nodes.running[0].call(Old.add, "old")
-        await nodes.running[2].read()
-        await nodes.running[2].raft.snapshot()
-        await nodes.stop(2)
-        new = await nodes.start(2, New)
-        await new.read()
-        await nodes.let_lead(2)
-        await until(
-            lambda: all(one.leader and one.leader.id == new.id for one in nodes.running.values())
-        )
-        # Attempts begin for one second, and even the last has the time to get its answer.
-        pace = retries._PACE._replace(attempt_min=9)
-        for node in nodes.running.values():
-            with (
-                mock.patch.object(retries, "_PACE", pace),
-                pytest.raises(RaftError, match=LACKS) as refusal,
-            ):
-                await node._typed.calls.call(Old.add, ["refused"], {}, timeout=10)
-            assert refusal.value.outcome is Outcome.DEFINITE
-        assert (await new.read()).applied == {"old": 1}

@@ -160,9 +160,10 @@ def test_a_snapshot_restores_every_field_with_its_type() -> None:
 @pytest.mark.slow
 def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
     first, second = Replica(), Replica()
+    count_if_empty = _snapshot(first.fsm).count(b"taken")
     first.state.taken = {str(number): Booking("ann") for number in range(25_001, 0, -1)}
     encoded = _snapshot(first.fsm)
-    assert encoded.count(b"taken") == 1 + 1 + 3, "the schema, the empty dictionary, its items"
+    assert encoded.count(b"taken") == count_if_empty + 3, "each piece of its items has the name"
     second.fsm.restore(io.BytesIO(encoded))
     assert list(second.state.taken) == list(first.state.taken)
     with pytest.raises(ValueError, match="incomplete"):

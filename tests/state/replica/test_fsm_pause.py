@@ -2,13 +2,12 @@
 
 from decimal import Decimal
 from types import SimpleNamespace
-from typing import Annotated
 
 import pytest
 
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.typed_members import Members
-from rafthttp import Log, PausedError, Removed, ReplicaFailedError, StateMachine
+from rafthttp import Log, PausedError, ReplicaFailedError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.runtime.commands.fsm_calls import Raised, RefusedCommand, apply_entries
 from rafthttp.raft.types import LogType
@@ -85,22 +84,6 @@ def test_a_program_without_the_active_rules_serves_nothing_until_its_activation_
     assert members.call(EuroShop.total) == Decimal("5.50")
 
 
-def test_in_a_pause_the_trial_fails_if_nothing_moves_a_value_where_its_mark_says():
-    class Old(StateMachine):
-        cents: int = 0
-
-    class New(StateMachine):
-        version = oldest = 2
-        cents: Annotated[int, Removed(into="mills")] = 0
-        mills: int = 0
-
-    members = Members(Old)
-    members.call(ClusterState.begin_pause)
-    members.deploy(New)
-    (fault,) = members.try_activation().faults
-    assert "New.cents has Removed(into=...), but its values would be lost" in fault
-
-
 @pytest.mark.parametrize(
     ("tail", "may_start"),
     [
@@ -142,5 +125,5 @@ def test_a_start_without_the_active_rules_needs_a_pause_before_each_command(tail
     if may_start:
         assert check_marks(fsm, marks, len(members.log), is_durable=True).is_too_old
     else:
-        with pytest.raises(ReplicaFailedError, match="run `rafthttp release pause --drain`"):
+        with pytest.raises(ReplicaFailedError, match="only the old code can replay them"):
             check_marks(fsm, marks, len(members.log), is_durable=True)

@@ -62,6 +62,9 @@ class Canary(First):
 
 
 class Counting(Canary):
+    version = 2
+    oldest = 1
+
     @command
     def order(self, name: str) -> None:
         self.orders.append(name)

@@ -34,6 +34,8 @@ def release(*, is_new, invoice_name="Invoice"):
     class Shop(StateMachine):
         orders: list[Order]
         if is_new:
+            version = 2
+            oldest = 1
             count: int = 0
             last: Order | None = None
 

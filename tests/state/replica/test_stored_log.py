@@ -115,6 +115,7 @@ async def test_an_unreadable_entry_stops_the_node_at_every_start_and_callers_see
 async def test_a_release_without_a_command_of_the_log_is_refused(tmp_path):
     class Last(StateMachine):
         version = 2
+        oldest = 1
         price: int = 1
 
     await double(release(int), tmp_path)

@@ -11,6 +11,7 @@ from rafthttp import StateMachine, VersionError, command
 def release(number, annotation):
     class Keeper(StateMachine):
         version = number
+        oldest = 1
 
         @command
         def echo(self, value: annotation) -> str:

@@ -1,7 +1,8 @@
-"""Bugs in trials, removals and conversions. The simulated releases find all but one."""
+"""Bugs in cuts, trials, removals and conversions. The simulated releases find all but one."""
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -10,19 +11,20 @@ from harness.mutants.mutant import ExpectedRelease, Patch
 from harness.server_simulator.releases.marks import MarkedStep
 from rafthttp.features.queues.earlier_arguments import EarlierArguments
 from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.copies.repair import Repairs
 from rafthttp.member.forwarding import proposer
 from rafthttp.member.releases import migration
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.member.releases.trial_outcome import TrialOutcome
 from rafthttp.member.releases.trials import Trials
 from rafthttp.state.builtin import versions
+from rafthttp.state.calls import StateCalls
 from rafthttp.state.encoding import results
+from rafthttp.state.marks import caller_class
 from rafthttp.state.marks.calls import MarkedCall
-from rafthttp.state.marks.client_shapes import ClientShape
 from rafthttp.state.marks.removed import RemovedParts
-from rafthttp.state.marks.retyping import Retyping
-from rafthttp.state.marks.shapes import Shapes
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.result_stamps import ResultStamps
 from rafthttp.state.replica.rules import Rules
 
 
@@ -112,12 +114,15 @@ def late_calls_lose_moved_values(patch: Patch) -> None:
 
 
 def values_are_converted_twice(patch: Patch) -> None:
-    """A converter also gets a value that already has the new type."""
+    """A task's fee is converted although it has the new type already."""
+    original = EarlierArguments.convert
 
-    def all_to_present(retyping: Retyping, values: list[Any], _converted: object) -> list[Any]:
-        return list(map(retyping._mark.convert, values))
+    def convert(earlier: EarlierArguments, arguments: dict[str, Any], age: Any) -> None:
+        original(earlier, arguments, age)
+        if isinstance(arguments["fee"], Decimal):
+            arguments["fee"] /= 100
 
-    patch.set(Retyping, "all_to_present", all_to_present)
+    patch.set(EarlierArguments, "convert", convert)
 
 
 def late_refusals_use_up_keys(patch: Patch) -> None:
@@ -135,19 +140,34 @@ def waiting_tasks_lose_moved_values(patch: Patch) -> None:
     patch.set(EarlierArguments, "adapt_for_command", lambda _arguments, table, _trees: table)
 
 
-def old_clients_get_new_results(patch: Patch) -> None:
-    """A member sends a result in its own shape to the client of an earlier release."""
-    patch.set(ClientShape, "fits_result", lambda *_: True)
+def old_clients_are_served(patch: Patch) -> None:
+    """A member runs the call of a client from before a conversion."""
+    patch.set(caller_class, "check_versions", _nothing)
 
 
-def repeated_results_are_not_converted(patch: Patch) -> None:
-    """A result from before an activation counts as one of the active release."""
-    original = Shapes.unstamp
+def repeated_results_cross_conversions(patch: Patch) -> None:
+    """A result from before a conversion counts as one of the active release."""
+    patch.set(ResultStamps, "remove", lambda _stamps, _, answer: results.split_floor(answer)[1])
 
-    def unstamp(shapes: Shapes, method: Any, answer: bytes) -> tuple[int, bytes]:
-        return shapes.generation, original(shapes, method, answer)[1]
 
-    patch.set(Shapes, "unstamp", unstamp)
+def new_code_runs_old_commands(patch: Patch) -> None:
+    """A program applies the commands of a version below its `oldest`."""
+    patch.set(Rules, "_why_too_old", _nothing)
+
+
+def new_code_reads_the_old_state(patch: Patch) -> None:
+    """A program that awaits its activation answers reads."""
+    patch.set(StateCalls, "wait_for_release", _nothing_to_await)
+
+
+def a_skipping_copy_prevents_the_pause(patch: Patch) -> None:
+    """The first new member of a deployment counts as one whose copy needs an operator."""
+    patch.set(CopyGuard, "lacks_earlier_commands", False)
+
+
+def a_skipping_copy_outwaits_the_pause(patch: Patch) -> None:
+    """The first new member takes no state while a member has the old code."""
+    patch.set(Repairs, "_expects_earlier_commands", lambda *_: True)
 
 
 def _found(invariant: str, change: str, first_seed: int = 0, **how: Any) -> ExpectedRelease:
@@ -156,12 +176,12 @@ def _found(invariant: str, change: str, first_seed: int = 0, **how: Any) -> Expe
 
 
 def _found_in_pause(invariant: str, change: str) -> ExpectedRelease:
-    """Members that start together let calls wait before they encode them, so few are late."""
+    """The operator begins this pause only after the first server has got the release."""
     return ExpectedRelease(invariant, MarkedStep((change,), "rolling", "stop"))
 
 
 BUGS: Final = (
-    (commands_go_on_in_a_trial, _found("pause", "retype")),
+    (commands_go_on_in_a_trial, _found("pause", "remove")),
     (trials_are_not_compared, _found("differing trials", "index", flaw="set order")),
     (failed_trials_are_ignored, _found("failed trial", "index", flaw="raises on one")),
     (only_the_leader_tries, _found("untried", "index")),
@@ -172,12 +192,16 @@ BUGS: Final = (
     (late_calls_keep_their_types, _found("late calls", "retype")),
     (skipping_copies_answer, _found("values", "delete", 1)),
     (deleted_commands_stop_members, _found("stopped", "delete", 1)),
-    (late_calls_lose_moved_values, _found_in_pause("(results|tasks|values)", "split")),
+    (late_calls_lose_moved_values, _found("(cut|results|tasks|values)", "split")),
     (values_are_converted_twice, _found("tasks", "unit")),
-    (late_refusals_use_up_keys, _found_in_pause("false alarm", "split")),
+    (late_refusals_use_up_keys, _found("(keys|false alarm)", "split")),
     (waiting_tasks_lose_moved_values, _found("tasks", "move")),
-    (old_clients_get_new_results, _found("results", "split")),
-    (repeated_results_are_not_converted, _found("results", "unit")),
+    (old_clients_are_served, _found("cut", "index", has_guests=True)),
+    (repeated_results_cross_conversions, _found("cut", "index", has_guests=True)),
+    (new_code_runs_old_commands, _found_in_pause("cut", "index")),
+    (new_code_reads_the_old_state, _found("cut", "index")),
+    (a_skipping_copy_prevents_the_pause, _found_in_pause("healed", "index")),
+    (a_skipping_copy_outwaits_the_pause, _found_in_pause("healed", "index")),
 )
 
 FOUND_BY_TESTS: Final = (

@@ -91,6 +91,7 @@ class NewSeats(StateMachine):
     """The new release has another argument, field, rule and command."""
 
     version = 2
+    oldest = 1
     bookings: list[Booking]
     by_seat: dict[int, Booking]
     recent: deque[Booking] = deque(maxlen=_RECENT_MAX)  # noqa: RUF012 - each copy gets its own

@@ -53,8 +53,14 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
             id="power cut",
         ),
         pytest.param(
-            MarkedStep(("index",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
+            MarkedStep(("remove",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
         ),
+        pytest.param(
+            MarkedStep(MARKED, "withdrawn", "mixed", strike="kill leader", moment="pause"),
+            ["forgotten pause", "skipped an earlier command", "strike: kill leader"],
+            id="forgotten pause",
+        ),
+        pytest.param(MarkedStep(MARKED, "together", "crash"), [ALL_SKIPPED], id="all crash"),
         pytest.param(
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
             ["marks deleted", "backup refused", "restore"],
@@ -73,19 +79,25 @@ def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause(
         ("move", "split", "unit"), "rolling", "stop", strike="kill leader", moment="activation"
     )
     events = [
-        "late call in the log",
-        "node calls through an activation",
-        "client calls through an activation",
-        "call outlasts a leader and an activation",
-        "new node served early",
-        "new client served early",
-        "old client served",
-        "result repeated after an activation",
+        "late booking refused",
+        "client refused across a conversion",
         "result unavailable",
         "refused key used again",
         *(f"task waits through: {change}" for change in step.changes),
     ]
     run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, events)
+
+
+@pytest.mark.wide
+def test_callers_keep_their_results_through_a_release_that_converts_nothing() -> None:
+    steps = [MarkedStep(("remove", "rename"), "rolling", "stop", has_guests=True)]
+    events = [
+        "node calls through an activation",
+        "client calls through an activation",
+        "old client served",
+        "result repeated after an activation",
+    ]
+    run_until_seen(lambda seed: simulate_marks(seed, steps).seen, events)
 
 
 @pytest.mark.wide

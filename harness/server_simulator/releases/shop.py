@@ -142,6 +142,7 @@ def shop_class(
         "__annotations__": fields | {part.field: int for part in release.parts},
         "__module__": __name__,
         "version": len(release.rates),
+        "oldest": 1,
         "fees": _PADDING,
         "order": command(order),
         "charge": command(charge),

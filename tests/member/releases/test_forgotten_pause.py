@@ -194,6 +194,23 @@ async def test_members_that_have_all_crashed_ask_for_the_old_code_once(tmp_path)
         assert [(await node.read()).stock for node in nodes.running.values()] == [9, 9, 9]
 
 
+async def test_the_old_code_also_helps_on_a_member_that_was_down_for_the_last_command(tmp_path):
+    async with TypedNodes(tmp_path, SELLS_ONE) as nodes:
+        await call(nodes.running[0], "sell")
+        await nodes.stop(0)
+        await call(nodes.running[1], "sell")
+        await crash(nodes, 1, 2)
+        started = [await nodes.start(number, SELLS_TWO) for number in (1, 2)]
+        await until_skipped(*started)
+
+        old = await nodes.start(0, SELLS_ONE)
+        await until_ready(old)
+        await deploy(nodes, SELLS_TWO, 0)
+
+        await until_ready(*nodes.running.values())
+        assert [(await node.read()).stock for node in nodes.running.values()] == [8, 8, 8]
+
+
 async def test_a_single_member_replays_no_command_by_the_rule_of_a_higher_version(tmp_path):
     async with TypedNodes(tmp_path, SELLS_ONE, 1) as nodes:
         await call(nodes.running[0], "sell")

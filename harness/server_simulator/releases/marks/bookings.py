@@ -23,41 +23,35 @@ def _to_euros(cents: int) -> Decimal:
     return Decimal(cents) / 100
 
 
-def _to_cents(euros: Decimal) -> int:
-    return int(euros * 100)
-
-
 def _split(guest: str) -> tuple[str, str]:
     first, _, last = guest.partition(" ")
     return first, last
 
 
-def _join(first: str, last: str) -> str:
-    return f"{first} {last}"
-
-
 def _fee_type(program: Program) -> Any:
     if program.marks("unit"):
-        back = _to_cents if program.has_back("unit") else None
-        return Annotated[Decimal, Was(int, convert=_to_euros, back=back)]
+        return Annotated[Decimal, Was(int, convert=_to_euros, version=program.version_of("unit"))]
     return Decimal if program.has("unit") else int
 
 
 def _booking_class(program: Program) -> Any:
-    join = _join if program.has_back("split") else None
+    if program.marks("split"):
+        splitting = Removed(
+            into=("first", "last"), convert=_split, version=program.version_of("split")
+        )
 
     class Booking(pydantic.BaseModel):
         number: int
         fee: _fee_type(program)
         if program.marks("split"):
-            guest: Annotated[str, Removed(into=("first", "last"), convert=_split, back=join)] = ""
+            guest: Annotated[str, splitting] = ""
         if program.has("split"):
             first: str = ""
             last: str = ""
         else:
             guest: str = ""
         if program.marks("move"):
-            room: Annotated[str, Removed] = ""
+            room: Annotated[str, Removed(into="suite")] = ""
         if program.has("move"):
             suite: str = ""
         else:
@@ -72,10 +66,7 @@ def add_bookings(namespace: dict[str, Any], program: Program, on_applied: OnAppl
     fee_type = _fee_type(program)
 
     def book(self: Any, booking: booking_class) -> booking_class:
-        # Until the activation, pydantic must build the earlier type, and would warn of it.
-        stored = booking_class.model_validate(
-            booking.model_dump(exclude_unset=True, warnings=False)
-        )
+        stored = booking_class.model_validate(booking.model_dump(exclude_unset=True))
         self.bookings.append(stored)
         self.enqueue(REMIND, stored, stored.fee, delay=delay_of(stored.number))
         on_applied(stored.number, self.entry)

@@ -3,16 +3,18 @@
 | name | rule |
 |---|---|
 | results | A result has the values of its request, in the shape of its caller's program. |
+| cut | No result crosses a conversion, and no caller writes across one. |
 | effects | A call with a result, or without an available one, was applied. A refused one was not. |
 | keys | Only an applied call uses up its key. |
-| false alarm | A call or its result is refused only if no converter can serve its caller. |
+| false alarm | A call or its result is refused only across a conversion, or by another release. |
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple
@@ -22,7 +24,7 @@ from harness.server_simulator.releases.marks.application import shop_class
 from harness.server_simulator.releases.marks.bookings import booking_class_of
 from harness.server_simulator.releases.marks.hosts import MarkedHost, MarkedHosts
 from harness.server_simulator.releases.marks.model import Request, parts_of
-from harness.server_simulator.releases.marks.programs import RESHAPING, Program
+from harness.server_simulator.releases.marks.programs import Program
 from harness.server_simulator.releases.marks.reminders import Reminders
 from rafthttp import Node, Outcome, RaftError
 from rafthttp.client.invocation import Invocation
@@ -30,13 +32,14 @@ from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.errors import RequestReusedError, ResultUnavailableError, VersionError
+from rafthttp.state.encoding import results
 
-_CONCERNED_BY: Final = {"booking": RESHAPING, "payment": frozenset({"unit"})}
 _CLIENT_SECONDS: Final = 4.0
 """A client's call can outlast an election and another trial."""
 _KEY_CHANCE: Final = 0.6
 _REPEAT_CHANCE: Final = 0.3
 _REMINDER_CHANCE: Final = 0.2
+_LATE_CHANCE: Final = 0.3
 
 
 class _Caller(NamedTuple):
@@ -46,13 +49,6 @@ class _Caller(NamedTuple):
     program: Program
     shop: Any
     send: Callable[..., Awaitable[Any]]
-
-    def shape_under(self, version: int) -> frozenset[str]:
-        """Return the shape of its values. Without a converter, it follows the active version."""
-        program = self.program
-        version = max(version, program.oldest)
-        is_move_pending = program.marks("move") and not program.has("move", version)
-        return program.shape() - {"move"} if is_move_pending else program.shape()
 
 
 @dataclass
@@ -70,12 +66,19 @@ class _Call:
     spellings: set[str] = field(default_factory=set)
 
 
+class _LateCall(NamedTuple):
+    """A booking that a node has encoded under a version, and that is sent under a later one."""
+
+    request: Request
+    version: int
+    entry: bytes
+
+
 class _Attempt(NamedTuple):
     """An attempt, and the cluster at its beginning.
 
     Attributes:
         version: the active one.
-        term: the highest of any server.
         members: the programs of the servers.
         starts: how many processes had started.
     """
@@ -83,7 +86,6 @@ class _Attempt(NamedTuple):
     call: _Call
     caller: _Caller
     version: int
-    term: int
     members: list[Program]
     starts: int
 
@@ -97,6 +99,11 @@ class Guests:
         self._rng = shops.rng
         self._ledger = shops.ledger
         self._repeatable: list[_Call] = []
+        self._late: list[_LateCall] = []
+
+    def on_restored(self) -> None:
+        """Forget the late calls, because the backup may be from before their version."""
+        self._late.clear()
 
     async def use_node(self, host: MarkedHost, node: Node) -> None:
         """Call and enqueue through a process's own node, for ever."""
@@ -104,9 +111,33 @@ class Guests:
         while True:
             if self._rng.random() < _REMINDER_CHANCE:
                 request = self._next_request("reminder")
-                _, booking = _spell_call(caller, request, self._ledger.version)
+                _, booking = _spell_call(caller, request)
                 await self._reminders.enqueue(node, request, booking)
+            if self._rng.random() < _LATE_CHANCE:
+                await self._delay_or_send_late(caller, node)
             await self._call(caller)
+
+    async def _delay_or_send_late(self, caller: _Caller, node: Node) -> None:
+        """Send a booking that an activation has overtaken, or else encode one for the next."""
+        calls = node._typed_calls()
+        if not self._late or self._late[0].version == self._ledger.version:
+            request = self._next_request("booking")
+            function, *arguments = _spell_call(caller, request)
+            if encoded := calls.try_encode(function, arguments, {}):
+                version = calls._fsm.application._active_version
+                self._late.append(_LateCall(request, version, encoded[1]))
+            return
+        late = self._late.pop(0)
+        key = f"key {late.request.number}"
+        with suppress(RaftError):
+            if await calls.replicate(late.entry, _CLIENT_SECONDS, key, None) != results.LATE:
+                self._acknowledge(late.request)
+            elif self._ledger.program.converts(late.version, self._ledger.version):
+                self._shops.seen["late booking refused"] += 1
+                self._ledger.on_refused(self._ledger.call_of(late.request.number))
+                self._repeatable.append(_Call(late.request, key, spellings={repr(late.entry)}))
+            else:
+                raise InvariantError(f"false alarm: {late} is refused")
 
     async def use_client(self, host: MarkedHost) -> None:
         """Call as clients of a process's release and of all earlier ones, for ever."""
@@ -140,16 +171,13 @@ class Guests:
         self._repeatable.append(call)
         return call
 
-    def _term(self) -> int:
-        return max((host.raft.current_term for host in self._shops.all if host.raft), default=0)
-
     async def _call(self, caller: _Caller) -> None:
         shops = self._shops
         ledger = self._ledger
         call = self._next_call()
         members = [host.running_release for host in shops.all]
-        attempt = _Attempt(call, caller, ledger.version, self._term(), members, len(shops.started))
-        function, *arguments = _spell_call(caller, call.request, ledger.version)
+        attempt = _Attempt(call, caller, ledger.version, members, len(shops.started))
+        function, *arguments = _spell_call(caller, call.request)
         was_refused = bool(call.spellings) and not call.open_attempts
         ledger.on_sent(call.request.number)
         call.open_attempts += 1
@@ -161,7 +189,8 @@ class Guests:
             self._acknowledge(call.request)
             self._check_unavailable(attempt, error)
         except RaftError as error:
-            ledger.check_error(error, began)
+            if caller.program.oldest <= attempt.version:  # or else it waits for its release
+                ledger.check_error(error, began)
             self._check_error(attempt, error)
         else:
             self._acknowledge(call.request)
@@ -176,8 +205,11 @@ class Guests:
 
     def _check_result(self, attempt: _Attempt, result: Any) -> None:
         request = attempt.call.request
-        shape = attempt.caller.shape_under(self._ledger.version_of(request.number))
-        expected = parts_of(request.spell(shape))
+        program = attempt.caller.program
+        applied_under = self._ledger.version_of(request.number)
+        if self._ledger.program.converts(applied_under, program.version):
+            raise InvariantError(f"cut: {_describe(attempt)} has a result of {applied_under}")
+        expected = parts_of(request.spell(program.shape()))
         if request.kind == "booking":
             is_right = parts_of(dict(result)) == expected
         else:
@@ -187,21 +219,11 @@ class Guests:
 
     def _count_result(self, attempt: _Attempt) -> None:
         seen = self._shops.seen
-        request = attempt.call.request
         caller = attempt.caller
-        applied_under = self._ledger.version_of(request.number)
-
-        def changes(earlier: int, later: int) -> frozenset[str]:
-            return _CONCERNED_BY[request.kind] & self._ledger.program.between(earlier, later)
-
-        if changes(attempt.version, applied_under):
-            seen[f"{caller.kind} calls through an activation"] += 1
-            seen["call outlasts a leader and an activation"] += self._term() > attempt.term
-        seen["result repeated after an activation"] += bool(changes(applied_under, attempt.version))
-        seen["old client served"] += bool(changes(caller.program.version, applied_under))
-        seen[f"new {caller.kind} served early"] += bool(
-            changes(self._ledger.version, caller.program.version)
-        )
+        applied_under = self._ledger.version_of(attempt.call.request.number)
+        seen[f"{caller.kind} calls through an activation"] += attempt.version < applied_under
+        seen["result repeated after an activation"] += applied_under < attempt.version
+        seen["old client served"] += caller.program.version < applied_under
 
     def _check_error(self, attempt: _Attempt, error: RaftError) -> None:
         call = attempt.call
@@ -218,38 +240,27 @@ class Guests:
                 self._ledger.on_refused(self._ledger.call_of(number))
 
     def _may_be_refused(self, attempt: _Attempt) -> bool:
-        shape = attempt.caller.shape_under(attempt.version)
-        behind = self._ledger.program.shape(self._ledger.version) - shape
-        if not attempt.call.request.room:
-            behind -= {"move"}
-        return self._lacks_converter(attempt, behind)
+        """Return whether an attempt has crossed a conversion, or has met another release."""
+        caller = attempt.caller
+        ledger = self._ledger
+        if ledger.program.converts(caller.program.version, ledger.version):
+            self._shops.seen[f"{caller.kind} refused across a conversion"] += 1
+            return True
+        members = [caller.program]
+        if caller.kind == "client":
+            members = attempt.members + self._shops.started[attempt.starts :]
+        return any(
+            member.version < max(caller.program.version, ledger.version)
+            or member.clean_version > attempt.version  # it refuses a restored backup
+            for member in members
+        )
 
     def _check_unavailable(self, attempt: _Attempt, error: ResultUnavailableError) -> None:
         ledger = self._ledger
         self._shops.seen["result unavailable"] += 1
         applied_under = ledger.version_of(attempt.call.request.number)
-        oldest = min(applied_under, attempt.caller.program.version)
-        changes = ledger.program.between(oldest, ledger.version)
-        lacks_back = attempt.caller.program.version < ledger.program.oldest and any(
-            not ledger.program.has_back(change)
-            for change in _CONCERNED_BY[attempt.call.request.kind] & changes
-        )
-        if not lacks_back and not self._lacks_converter(attempt, changes):
+        if not ledger.program.converts(applied_under, ledger.version):
             raise InvariantError(f"false alarm: {_describe(attempt)}: {error}")
-
-    def _lacks_converter(self, attempt: _Attempt, changes: Collection[str]) -> bool:
-        """Return whether an attempt may have met a program that cannot bridge some changes."""
-        caller = attempt.caller
-        members = [caller.program]
-        if caller.kind == "client":
-            members = attempt.members + self._shops.started[attempt.starts :]
-        needed = _CONCERNED_BY[attempt.call.request.kind].intersection(changes)
-        return "move" in needed or any(
-            member.version < max(caller.program.version, self._ledger.version)
-            or member.clean_version > attempt.version  # it refuses a restored backup
-            or not all(map(member.marks, needed))
-            for member in members
-        )
 
 
 def _describe(attempt: _Attempt) -> str:
@@ -257,9 +268,9 @@ def _describe(attempt: _Attempt) -> str:
     return f"{attempt.call} by a {caller.kind} of {caller.program} under version {attempt.version}"
 
 
-def _spell_call(caller: _Caller, request: Request, version: int) -> tuple[Any, ...]:
+def _spell_call(caller: _Caller, request: Request) -> tuple[Any, ...]:
     """Return the command of a request, followed by its arguments."""
-    values = request.spell(caller.shape_under(version))
+    values = request.spell(caller.program.shape())
     if request.kind == "payment":
         return caller.shop.pay, request.number, values["fee"]
     return caller.shop.book, booking_class_of(caller.shop)(**values)

@@ -16,7 +16,10 @@ from rafthttp.raft.raft import copy_control
 
 SKIPPED: Final = "a member that can apply its log"
 """A copy that has skipped a deleted command is withheld with these words."""
+SKIPPED_EARLIER: Final = "start the old code once more on one member"
+"""One that has skipped the commands of an earlier version is withheld with these."""
 _TAKE_SNAPSHOT: Final = "Start a release that has it, and take a snapshot"
+_START_OLD_CODE: Final = "Start it once more, stop it cleanly"
 
 
 class MarkedHost(ShopHost):
@@ -36,18 +39,21 @@ class MarkedHost(ShopHost):
 
     @property
     def needs_snapshot(self) -> bool:
-        """Whether it has refused to start, as its data need something that its release deletes."""
+        """Whether it has refused to start, as its data need code that its release lacks."""
         index = max((snapshot.index for snapshot in self.disk.snapshots.list()), default=0)
         version = self.ledger.version_at(index)
         if version < self.release.clean_version:
             return "the data are unchanged" in self.refusal or _TAKE_SNAPSHOT in self.refusal
+        if version < self.release.oldest and len(self.members) == 1:
+            return _START_OLD_CODE in self.refusal
         is_deleting = "delete" in self.release.between(version, self.release.version)
         return is_deleting and _TAKE_SNAPSHOT in self.refusal
 
     @property
     def has_skipped(self) -> bool:
-        """Whether it withholds its copy, because it has met a deleted command."""
-        return self.raft is not None and SKIPPED in (copy_control(self.raft).withheld or "")
+        """Whether it withholds its copy, because it has met a command that it cannot run."""
+        text = "" if self.raft is None else copy_control(self.raft).withheld or ""
+        return SKIPPED in text or SKIPPED_EARLIER in text
 
     def _on_refused(self, error: Exception) -> None:
         self.refusal = str(error)

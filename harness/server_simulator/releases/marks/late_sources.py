@@ -16,8 +16,9 @@ before the skip. So none can confirm its outcome, and the operator must run `raf
 
 async def repair_from_late_source(shops: MarkedShops) -> None:
     """Repair the withheld copies, but only in the case that `SOURCES_WERE_LATE` describes."""
-    if not any(host.has_skipped for host in shops.all):
-        return
+    skipping = [host for host in shops.all if host.has_skipped and host.node is not None]
+    if all(guard_of(host.node).lacks_earlier_commands for host in skipping):
+        return  # a late source repairs those
     began = shops.loop.now
     await shops.answering(shops.all, KNOWN_SECONDS)
     withheld = [host for host in shops.all if host.has_skipped]

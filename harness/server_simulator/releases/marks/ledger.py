@@ -103,9 +103,11 @@ class MarksLedger(Ledger):
         """Return a request as `Ledger` knows it. The effect of an order is its price."""
         return Call(number, int(self.requests[number].price))
 
-    def on_command(self, server: str, number: int, entry: Entry) -> None:
-        """Note that a process has applied a request."""
+    def on_command(self, server: str, program: Program, number: int, entry: Entry) -> None:
+        """Note that a process with a program has applied a request."""
         request = self.requests[number]
+        if entry.version < program.oldest:
+            self.fail(f"cut: version {program.version} applies {request} under {entry.version}")
         if request.is_outdated(self.program, entry.version):
             self.fail(f"late calls: {server} applies {request} under version {entry.version}")
         if entry.index > self.paused_after:

@@ -18,7 +18,7 @@ CHANGES: Final = ("rename", "remove", "retype", "index", "delete", "split", "uni
 - `delete`: the command `add_tip` is gone, without a mark.
 - `split`: a converter splits the attribute `guest` of a booking into `first` and `last`.
 - `unit`: a converter turns each fee from cents into euros, also bare arguments and results.
-- `move`: a migration moves the attribute `room` of a booking to `suite`. No mark declares that.
+- `move`: a migration moves the attribute `room` of a booking to `suite`.
 """
 CONVERTED: Final = frozenset({"split", "unit"})
 """These changes have a converter."""
@@ -26,7 +26,9 @@ RESHAPING: Final = CONVERTED | {"move"}
 """These changes concern `bookings`. Those that a value has had are its *shape*."""
 MIGRATED: Final = frozenset({"retype", "index", "move"})
 """These changes have a migration."""
-TRIED: Final = MIGRATED | CONVERTED | {"remove"}
+CUTTING: Final = MIGRATED | CONVERTED
+"""These changes convert values, so their release has no code for the version before."""
+TRIED: Final = CUTTING | {"remove"}
 """These changes need a trial."""
 
 FLAWS: Final = ("raises", "raises on one", "random", "set order", "forgets")
@@ -45,23 +47,30 @@ class Program:
         clean_version: the marks and migrations up to this version are deleted.
         flaw: of the last migration.
         has_bookings: whether it has `bookings`. A run that changes none is quicker without them.
-        oldest: the last version that was deployed during a pause. No `back` leads behind it.
+        cuts: the versions that have no code for the one before.
     """
 
     changes: tuple[tuple[str, ...], ...] = ()
     clean_version: int = 1
     flaw: str = ""
     has_bookings: bool = False
-    oldest: int = 1
+    cuts: tuple[int, ...] = ()
 
     @property
     def version(self) -> int:
         """The version of the class."""
         return len(self.changes) + 1
 
-    def changed(self, changes: Collection[str]) -> "Program":
-        """Return the release with the next version."""
-        return replace(self, changes=(*self.changes, tuple(changes)))
+    @property
+    def oldest(self) -> int:
+        """The first version whose commands it can run."""
+        return max(self.cuts, default=1)
+
+    def changed(self, changes: Collection[str], *, is_cut: bool) -> "Program":
+        """Return the release with the next version. One that converts values is always a cut."""
+        is_cut = is_cut or not CUTTING.isdisjoint(changes)
+        cuts = (*self.cuts, self.version + 1) if is_cut else self.cuts
+        return replace(self, changes=(*self.changes, tuple(changes)), cuts=cuts)
 
     def cleaned(self) -> "Program":
         """Return the release that deletes all marks."""
@@ -69,7 +78,8 @@ class Program:
 
     def earlier(self, version: int) -> "Program":
         """Return the release of an earlier version, with all its marks."""
-        return Program(self.changes[: version - 1], has_bookings=self.has_bookings)
+        cuts = tuple(cut for cut in self.cuts if cut <= version)
+        return Program(self.changes[: version - 1], has_bookings=self.has_bookings, cuts=cuts)
 
     def shape(self, version: int | None = None) -> frozenset[str]:
         """Return the shape of bookings under a version, by default the program's own."""
@@ -87,9 +97,13 @@ class Program:
         """Return whether the program has the marks of a change."""
         return change in self.between(self.clean_version, self.version)
 
-    def has_back(self, change: str) -> bool:
-        """Return whether the converter of a change has a way back."""
-        return not self.has(change, self.oldest)
+    def version_of(self, change: str) -> int:
+        """Return the version that has made a change."""
+        return next(number for number, group in enumerate(self.changes, 2) if change in group)
+
+    def converts(self, one: int, other: int) -> bool:
+        """Return whether values are converted between two versions, in any order."""
+        return not CUTTING.isdisjoint(self.between(min(one, other), max(one, other)))
 
     def migrations(self, last_version: int) -> list[int]:
         """Return the versions up to one that have, or have had, a migration."""
@@ -112,7 +126,7 @@ class Program:
 
     def removed(self, kind: Any) -> Any:
         """Return the annotation of a part that `remove` concerns."""
-        return Annotated[kind, Removed] if self.marks("remove") else kind
+        return Annotated[kind, Removed(dropped=True)] if self.marks("remove") else kind
 
     @property
     def money(self) -> Any:

@@ -37,7 +37,8 @@ class Reminders:
 
     def declare(self, host: MarkedHost, node: Node) -> None:
         """Let a new process run the task."""
-        node.task(reminder_task(host.release, host.shop, partial(self._check_run, host.release)))
+        task = reminder_task(host.release, host.shop, partial(self._check_run, host.release))
+        node.task(version=host.release.version)(task)
 
     async def enqueue(self, node: Node, request: Request, booking: Any) -> None:
         """Enqueue a task outside a command."""
@@ -60,6 +61,8 @@ class Reminders:
         found = parts_of({**dict(booking), "room": room, "suite": ""})
         if found != parts_of(request.spell(shape)) or repr(fee) != found["fee"]:
             ledger.fail(f"tasks: version {program.version} gets {found} and {fee!r} for {request}")
+        if ledger.version < program.oldest:
+            ledger.fail(f"cut: version {program.version} runs a task under {ledger.version}")
         self._done.add(request.number)
         if enqueued_under := ledger.version_of(request.number):
             for change in RESHAPING & ledger.program.between(enqueued_under, ledger.version):

@@ -28,8 +28,8 @@ from harness.server_simulator.runs import simulated
 from rafthttp.http.administrator import Administrator
 from rafthttp.raft.raft import copy_control
 
-ALL_SKIPPED: Final = "limit: every copy has skipped a deleted command"
-"""The last member with the command has ended before it stored the call's effect. The operator must
+ALL_SKIPPED: Final = "limit: every copy has skipped a command"
+"""The last member with the old code has ended before it stored a call's effect. The operator must
 start the earlier release on one withheld member. A member that needs a snapshot is no help."""
 
 _SETTLE_SECONDS: Final = 30.0
@@ -38,6 +38,7 @@ _REQUEST_SECONDS: Final = 6.0
 """For `release hold` and `release activate`, which includes three slow trials."""
 _REFUSALS_MAX: Final = 4
 _FAILED: Final = "its trial has failed"
+_PAUSE: Final = "run `rafthttp release pause --drain`"
 _TOO_SLOW: Final = "release activate` at a quiet time"
 
 
@@ -55,11 +56,9 @@ class MarksOperator(Operator):
         file, index = await self._back_up()
         shops.backups[index] = file.getvalue()
         old = shops.all[0].release
-        new = old.changed(step.changes)
-        if step.scope == "paused":
-            new = replace(new, oldest=new.version)
+        new = old.changed(step.changes, is_cut=step.scope == "paused")
         shops.ledger.program = new
-        if step.flaw and step.scope != "paused":
+        if step.flaw and step.scope == "together":
             await self._fail_trial(step, old, replace(new, flaw=step.flaw))
         await self._release(step, old, new)
         await shops.reminders.drain()
@@ -96,7 +95,7 @@ class MarksOperator(Operator):
         await self._follow_refusals(old, new)
 
     async def _follow_refusals(self, old: Any, new: Any) -> None:
-        """If a member needs a deleted command or mark to start, go back and stop it cleanly."""
+        """If a member needs the old code to start, go back and stop it cleanly."""
         shops = self.shops
         for _ in range(_REFUSALS_MAX):
             await shops.until(
@@ -113,14 +112,16 @@ class MarksOperator(Operator):
                 return
             for host in refusing:
                 host.restart_with(old)
-            await shops.answering(shops.all, _SETTLE_SECONDS)
+            is_cut = new.oldest > old.version
+            await shops.answering(refusing if is_cut else shops.all, _SETTLE_SECONDS)
             await self._roll(refusing, new, Step((), "rolling", "stop"))
         raise InvariantError("healed: a clean stop does not let a member start")
 
     async def _list_stranded(self, program: Program) -> list[MarkedHost]:
-        """Return the servers that have skipped a deleted command, if no other can repair them."""
+        """Return the servers that have skipped a command, if no other can repair them."""
         shops = self.shops
-        if "delete" not in program.between(shops.ledger.version, program.version):
+        version = shops.ledger.version
+        if "delete" not in program.between(version, program.version) and version >= program.oldest:
             return []
         await shops.answering(shops.all, KNOWN_SECONDS)
         leader = shops.leading()
@@ -134,15 +135,11 @@ class MarksOperator(Operator):
         return stranded
 
     async def _fail_trial(self, step: MarkedStep, old: Program, flawed: Program) -> None:
-        """Deploy a release whose trial must fail. Go back, or leave it for the corrected one."""
-        shops = self.shops
-        shops.seen[f"flaw: {step.flaw}"] += 1
-        scope = "together" if step.scope == "together" else "rolling"
-        await self._deploy_under_faults(step, scope, old, flawed)
+        """Start all servers with a release whose trial must fail, without a pause, and go back."""
+        self.shops.seen[f"flaw: {step.flaw}"] += 1
+        await self._deploy_under_faults(step, "together", old, flawed)
         await self._until_leader_says(_FAILED)
-        await self._check_healed()
-        if step.scope != "rolling":
-            await self._go_back(step, flawed, old)
+        await self._go_back(step, flawed, old)
 
     async def _go_back(self, step: MarkedStep, present: Program, old: Program) -> None:
         self.shops.seen["went back"] += 1
@@ -153,13 +150,13 @@ class MarksOperator(Operator):
         """Deploy a release, and see to it that it becomes active."""
         shops = self.shops
         is_held = step.scope == "held"
-        if is_held:
-            await self._administer(Administrator.hold_release)
-            shops.ledger.is_held = True
-        if is_held and self._rng.random() < 0.4:
-            await self._deploy_under_faults(step, "rolling", old, new)
-            await self._check_healed()
-            await self._go_back(step, new, old)
+        is_paused = new.oldest > old.version and step.scope != "together"
+        if is_held and not is_paused:
+            await self._hold()
+            if self._rng.random() < 0.4:
+                await self._deploy_under_faults(step, "rolling", old, new)
+                await self._check_healed()
+                await self._go_back(step, new, old)
         if step.scope == "withdrawn" and len(shops.all) > 1:
             await self._deploy_under_faults(step, "withdrawn", old, new)
             await self._check_healed()
@@ -167,23 +164,50 @@ class MarksOperator(Operator):
         shops.on_moment = strike.on_moment
         shops.is_slow = step.is_slow
         scope = "together" if step.scope == "together" else "rolling"
-        if step.scope == "paused":
+        if is_paused:
+            if step.scope in ("rolling", "withdrawn") and len(shops.all) > 1:
+                await self._forget_pause(step, new, strike)
             await self._prepare_with_pause(step, old, new, strike)
+            if is_held:
+                await self._hold()
             scope = self._rng.choice(("together", "rolling"))
         if step.strands_call:
             await self._deploy_over_a_call(old, new)
         else:
             await self._deploy_under_faults(step, scope, old, new)
         if is_held:
-            await self._check_healed()
+            await (self._check_ready() if is_paused else self._check_healed())
             await shops.wait(self._rng.uniform(0.5, 1.5))
             shops.ledger.is_held = False
             await self._administer(Administrator.activate_release)
-        await self._until_active(new, is_paused=step.scope == "paused")
+        if new.oldest > old.version and not is_paused and step.strike == "go back":
+            # The follower with the old code may lead, and is killed behind its last commands.
+            await shops.wait(KNOWN_SECONDS)
+            await shops.until(lambda: not strike.is_under_way, "the strike has ended")
+            await self._follow_refusals(old, new)
+        await self._until_active(new)
         shops.on_moment = lambda _: None
         shops.is_slow = False
         await shops.until(lambda: not strike.is_under_way, "the strike has ended")
         await self._check_healed()
+
+    async def _hold(self) -> None:
+        await self._administer(Administrator.hold_release)
+        self.shops.ledger.is_held = True
+
+    async def _forget_pause(self, step: MarkedStep, new: Program, strike: Strike) -> None:
+        """Give one server a cut. It must halt the deployment, until the pause makes it ready."""
+        shops = self.shops
+        shops.seen["forgotten pause"] += 1
+        first = self._rng.choice(shops.all)
+        shops.may_lack_voters = step.way in ("empty", "mixed")
+        await self._roll([first], new, Step((), "rolling", step.way))
+        others = [host for host in shops.all if host is not first]
+        await self._check_calls_go_on(others)
+        if _PAUSE not in (reason := await shops.why_not_ready(first)):
+            raise InvariantError(f"forgotten pause: {first.id} says {reason!r}")
+        await self._pause(strike)
+        await self._check_ready()
 
     async def _prepare_with_pause(
         self, step: MarkedStep, old: Program, new: Program, strike: Strike
@@ -245,7 +269,7 @@ class MarksOperator(Operator):
         if not await self.shops.wait(_SETTLE_SECONDS, lambda: words in self._leader_waits_for()):
             raise InvariantError(f"status: {self._leader_waits_for()!r} lacks {words!r}")
 
-    async def _until_active(self, program: Program, *, is_paused: bool = False) -> None:
+    async def _until_active(self, program: Program) -> None:
         """Wait for the activation, and request it if the leader says that it would take long."""
         shops = self.shops
 
@@ -255,7 +279,8 @@ class MarksOperator(Operator):
         await shops.wait(
             _SETTLE_SECONDS, lambda: is_active() or _TOO_SLOW in self._leader_waits_for()
         )
-        if shops.is_slow and not is_paused and _TOO_SLOW in self._leader_waits_for():
+        is_serving = shops.ledger.version >= program.oldest
+        if shops.is_slow and is_serving and _TOO_SLOW in self._leader_waits_for():
             shops.seen["too slow"] += 1
             await self._administer(Administrator.activate_release)
         elif _FAILED in self._leader_waits_for():
@@ -266,26 +291,31 @@ class MarksOperator(Operator):
         if not is_active():
             raise InvariantError(f"healed: the release is not active: {self._leader_waits_for()}")
 
+    async def _check_calls_go_on(self, hosts: list[Any]) -> None:
+        """Check that a command succeeds, and that some servers answer a read."""
+        shops = self.shops
+        acknowledged = len(shops.ledger.acknowledged)
+        await shops.wait(_SETTLE_SECONDS, lambda: len(shops.ledger.acknowledged) > acknowledged)
+        if not await shops.answering(hosts, _SETTLE_SECONDS):
+            reasons = [await shops.why_not_ready(host) for host in shops.all]
+            raise InvariantError(f"healed: not all copies answer: {reasons}")
+        if len(shops.ledger.acknowledged) == acknowledged:
+            raise InvariantError("healed: no call succeeds")
+
     async def _check_healed(self) -> None:
         """Check that calls go on, and that all servers vote, answer and are ready.
 
         Each answer is compared with the model, so the copies are equal, too.
         """
         shops = self.shops
-        acknowledged = len(shops.ledger.acknowledged)
-        await shops.wait(_SETTLE_SECONDS, lambda: len(shops.ledger.acknowledged) > acknowledged)
-        if not await shops.answering(shops.all, _SETTLE_SECONDS):
-            reasons = [await shops.why_not_ready(host) for host in shops.all]
-            raise InvariantError(f"healed: not all copies answer: {reasons}")
-        if len(shops.ledger.acknowledged) == acknowledged:
-            raise InvariantError("healed: no call succeeds")
+        await self._check_calls_go_on(shops.all)
         await shops.until(shops.all_vote, "all servers vote")
         shops.may_lack_voters = False
 
     async def _restore_older(self, step: MarkedStep) -> None:
         """Restore any backup, with a release that has the marks which it needs."""
         shops = self.shops
-        newest = replace(shops.all[0].release, oldest=1)  # it can serve before its activation
+        newest = shops.all[0].release
         index, data = self._rng.choice(sorted(shops.backups.items()))
         version = shops.ledger.version_at(index)
         shops.seen["restore"] += 1
@@ -297,10 +327,14 @@ class MarksOperator(Operator):
         first_version = version + 1 if MIGRATED & due and CONVERTED & due else newest.version
         releases = [*map(newest.earlier, range(first_version, newest.version)), marked]
         self._begin_from(io.BytesIO(data), index, releases[0])
+        if version < releases[0].oldest:  # the backup may have a pause, which the activation ends
+            shops.ledger.paused_until = math.inf
         await self._until_active(releases[0])
         await self._check_healed()
         for old, new in pairwise(releases):
             shops.seen["restore through each release"] += 1
+            if new.oldest > old.version:
+                await self._pause(Strike(shops, "", "", old))
             await self._deploy_under_faults(step, "rolling", old, new)
             await self._until_active(new)
             await self._check_healed()
@@ -327,7 +361,7 @@ def _run(
     if steps is None:
         steps = draw_steps(rng)
         count = draw_count(rng)
-    has_bookings = any(RESHAPING.intersection(step.changes) for step in steps)
+    has_bookings = any(step.has_guests or RESHAPING.intersection(step.changes) for step in steps)
     with simulated(rng, f"releases.marks.simulate_marks({arguments})") as loop:
         shops = MarkedShops(loop, rng, count, Program(has_bookings=has_bookings))
         shops.seen[f"servers: {count}"] += 1

@@ -21,7 +21,7 @@ from harness.server_simulator.releases.marks.reminders import Reminders
 from rafthttp import Node, Outcome, PausedError, RaftError
 from rafthttp.member.own_files import HOLD_FILE
 from rafthttp.member.releases.migration_backups import MIGRATIONS
-from rafthttp.raft.errors import DeletedCommandError, VersionError
+from rafthttp.raft.errors import DeletedCommandError, ResultUnavailableError, VersionError
 from rafthttp.raft.offline.backup_file import read_backup
 from rafthttp.state.encoding.schema import PassedTrial
 
@@ -86,6 +86,7 @@ class MarkedShops(MarkedHosts):
         self.backups = {at: file for at, file in self.backups.items() if at <= index}
         self._delayed = [call for call in self._delayed if call.version <= self.ledger.version]
         self.reminders.on_restored()
+        self._guests.on_restored()
         for path in self._list_backup_files():
             path.unlink()
 
@@ -139,7 +140,8 @@ class MarkedShops(MarkedHosts):
     # -- in the processes
 
     def _program(self, host: MarkedHost) -> Node:  # type: ignore[override] # see `host_class`
-        host.shop = shop_class(host.release, host.id, partial(self.ledger.on_command, host.id))
+        on_command = partial(self.ledger.on_command, host.id, host.release)
+        host.shop = shop_class(host.release, host.id, on_command)
         host.running_release = host.release
         self.started.append(host.release)
         node = host.new_node(host.shop)
@@ -189,7 +191,7 @@ class MarkedShops(MarkedHosts):
                 except VersionError as error:
                     self._check_refusal(request, error)
                 except PausedError:  # by this copy alone, which may be behind
-                    self.seen["not encoded in a pause"] += 1
+                    self.seen["not encoded before the activation"] += 1
                 else:
                     read_answer = partial(fsm.result, method)
                     self._delayed.append(_DelayedCall(request, version, entry, read_answer))
@@ -210,6 +212,11 @@ class MarkedShops(MarkedHosts):
         except VersionError:
             self.seen[f"late {late.request.kind} refused"] += 1
             raise
+        except ResultUnavailableError:
+            applied_under = self.ledger.version_of(late.request.number)
+            if not self.ledger.program.converts(late.version, applied_under):
+                raise
+            result = self.ledger.call_of(late.request.number).count
         self.seen["late call applied"] += is_of_earlier_version
         return result
 
@@ -236,7 +243,8 @@ class MarkedShops(MarkedHosts):
             or (bool(request.fax) and program.has("remove", version))
             or (isinstance(error, DeletedCommandError) and request.kind == "tip")
         )
-        if not has_reason and not self.running_host.may_be_too_old:
+        is_inactive_and_alone = len(self.all) == 1 and version < self.all[0].release.oldest
+        if not (has_reason or is_inactive_and_alone or self.running_host.may_be_too_old):
             raise InvariantError(f"false alarm: {request} under version {version}: {error}")
 
     async def _check_reads(self, host: MarkedHost, node: Node) -> None:
@@ -257,14 +265,14 @@ class MarkedShops(MarkedHosts):
             await asyncio.sleep(self.rng.uniform(0.05, 0.3))
 
     def _check_shape(self, host: MarkedHost, index: int) -> None:
-        """Check that no release reads the earlier state if it needs a pause, or is alone."""
+        """Check that no release reads the earlier state if it is a cut, or is alone."""
         program = host.release
         version = self.ledger.version_at(index)
         if version < program.oldest:
-            raise InvariantError(f"pause: {host.id} answers under version {version}")
+            raise InvariantError(f"cut: {host.id} answers under version {version}")
         may_wait = len(self.all) > 1 or program.flaw or (host.data_dir / HOLD_FILE).exists()
         if TRIED & program.between(version, program.version) and not may_wait:
-            raise InvariantError(f"held reads: {host.id} answers under version {version}")
+            raise InvariantError(f"first read: {host.id} answers under version {version}")
 
     def _check_refused_read(self, error: RaftError) -> None:
         self.seen["refused read"] += 1

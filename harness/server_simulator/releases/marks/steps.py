@@ -5,16 +5,25 @@ from __future__ import annotations
 import random
 from typing import Final, NamedTuple
 
-from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS, MIGRATED, RESHAPING
+from harness.server_simulator.releases.marks.programs import (
+    CHANGES,
+    CUTTING,
+    FLAWS,
+    MIGRATED,
+    RESHAPING,
+)
 from harness.server_simulator.releases.steps import WAYS
 
 SCOPES: Final = {"rolling": 4, "together": 2, "withdrawn": 2, "held": 3, "paused": 4}
 """How the servers get a release:
 
-- `rolling` and `together`: as in `releases.steps`.
-- `withdrawn`: canaries get it and go back. Then it is rolled out.
-- `held`: during a hold, all get it and may go back once. Then the operator activates it.
-- `paused`: it has no code for the earlier version, and all get it during a pause, together or one
+- `rolling`: as in `releases.steps`. If the release is a cut, the operator has forgotten the pause,
+  and begins it once the first server says so.
+- `together`: as in `releases.steps`, and without a pause.
+- `withdrawn`: canaries get it without a pause, and go back. Then it is `rolling`.
+- `held`: during a hold, all get it. Unless it is a cut, they may go back once. Then the operator
+  activates it.
+- `paused`: it is a cut even if it converts nothing, and all get it during a pause, together or one
   by one. Before that, the operator may roll back and resume.
 """
 
@@ -35,7 +44,7 @@ MOMENTS: Final = ("first trial", "trial", "write", "activation")
 """The leader's trial begins, a follower's does, the leader writes the activation, or applies it."""
 
 PAUSE_MOMENTS: Final = ("pause", "resume")
-"""The first copy applies the beginning of a pause, or its end. Only the scope `paused` has them."""
+"""The first copy applies the beginning of a pause, or its end."""
 
 _ALONE_CHANCE: Final = 0.15
 _BOOKINGS_CHANCE: Final = 0.5
@@ -54,6 +63,7 @@ class MarkedStep(NamedTuple):
         moment: of `MOMENTS` or `PAUSE_MOMENTS`, for the strike.
         cleans: whether a further release then deletes the marks.
         restores: whether the operator then restores one of the backups so far.
+        has_guests: whether the run has bookings and their callers, even if it changes none.
         strands_call: whether all stop while the leader's log ends with a call of the command that
             the release deletes. Random faults hardly ever lead to that.
     """
@@ -67,6 +77,7 @@ class MarkedStep(NamedTuple):
     moment: str = "trial"
     cleans: bool = False
     restores: bool = False
+    has_guests: bool = False
     strands_call: bool = False
 
 
@@ -94,14 +105,16 @@ def _draw_step(rng: random.Random, changes: list[str]) -> MarkedStep:
     has_migration = not MIGRATED.isdisjoint(changes)
     flaws = [flaw for flaw in FLAWS if flaw != "forgets" or "retype" in changes]
     scope = draw(SCOPES)
+    has_pause = scope == "paused" or (scope != "together" and not CUTTING.isdisjoint(changes))
     return MarkedStep(
         tuple(sorted(changes)),
         scope,
         draw(WAYS),
         flaw=rng.choice(flaws) if has_migration and rng.random() < 0.4 else "",
-        is_slow=has_migration and rng.random() < 0.15,
+        is_slow=rng.random() < 0.15,
         strike=rng.choice(STRIKES) if rng.random() < 0.8 else "",
-        moment=rng.choice(MOMENTS + PAUSE_MOMENTS if scope == "paused" else MOMENTS),
+        moment=rng.choice(MOMENTS + PAUSE_MOMENTS if has_pause else MOMENTS),
         cleans=rng.random() < 0.5,
         restores=rng.random() < 0.4,
+        has_guests=rng.random() < 0.1,
     )

@@ -35,7 +35,7 @@ from rafthttp.state.encoding import results
 from rafthttp.state.encoding.schema import trial_of
 from rafthttp.state.replica.active_rules import ActiveRules, find_called
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.replica.refusals import LackingCommandError
+from rafthttp.state.replica.refusals import EarlierCommandError, LackingCommandError
 from rafthttp.state.replica.snapshots import Snapshot
 from rafthttp.state.replica.trial import TrialOrder
 
@@ -63,6 +63,7 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
 
     def counting_skip(fsm: TypedFSM[Any], log: Log, error: ReplicaFailedError) -> None:
         shops.seen["skipped a deleted command"] += isinstance(error, LackingCommandError)
+        shops.seen["skipped an earlier command"] += isinstance(error, EarlierCommandError)
         go_on_withheld(fsm, log, error)
 
     def counting_late_calls(fsm: TypedFSM[Any], log: Log) -> bytes:
@@ -107,7 +108,9 @@ def _try_on_copy(shops: MarkedShops, trials: Trials, order: TrialOrder) -> Trial
     copy.restore(snapshot)
     if host.release.has_bookings:
         task = reminder_task(host.release, type(copy.application), lambda *_: None)
-        copy.cluster.declare_task(TaskSignature(REMIND, task))
+        program = host.release
+        signature = TaskSignature(REMIND, task, version=program.version, oldest=program.oldest)
+        copy.cluster.declare_task(signature)
     encoded = try_in_this_process(copy, order, io.BytesIO())
     outcome = msgspec.json.decode(encoded, type=TrialOutcome)
     has_passed = outcome.result is not None and not outcome.result.faults

@@ -104,6 +104,12 @@ NO_EDITS = {
     ],
     "a removed attribute": REMOVED_ATTRIBUTE,
     "a new argument, also of a shared helper": NEW_ARGUMENT,
+    "a new argument of a renamed command": [
+        *NEW_ARGUMENT,
+        ("@command\n    def place(", "@command(name='place')\n    def sell("),
+        ("self.place(", "self.sell("),
+        ("order.with_tax()", "order.with_tax() - discount"),
+    ],
     "a new attribute": [('    fax: str = ""\n', '    fax: str = ""\n    is_paid: bool = False\n')],
     "a new command": [("    @query", "    @command\n    def pop(self) -> None: ...\n    @query")],
     "a query with the name of a method of dict": [("return self.total", "return -self.total")],
@@ -220,8 +226,8 @@ def test_the_stored_checksums_are_the_same_with_every_python(release):
     assert [(piece.name, piece.checksum, piece.shape) for piece in pieces] == [
         ("LIMIT", "ed623f51b6a2cd54", "2ae28dd6f7d5fd9e"),
         ("check", "3499bcb62ab47703", "f2a1b9cd735fef21"),
-        ("place", "4825ad5b98caddd4", "5874afdd1436adaa"),
-        ("place_free", "0e2eea8b2800f856", "f8710a541d32acec"),
-        ("remind", "e1cdb0c012671bf4", "d8ad313add377a96"),
+        ("place", "5d05ec6614c901ce", "4404df14123db9ab"),
+        ("place_free", "9ccf070e504ce6e7", "ecfdc4be292bb628"),
+        ("remind", "5d04b1c5b98e70a6", "0bcdc56a2b9a6826"),
         ("with_tax", "8dd3acc4d1da41db", "7d139d1d66161abd"),
     ]

@@ -21,7 +21,7 @@ def explain_edit(fit: Comparison, version: int) -> str | None:
         return None
     name, piece_name = min(edits.items())
     method = fit.definition.methods[name]
-    where = "" if piece_name in (name, method.function.__name__) else f" in `{piece_name}`"
+    where = "" if piece_name == name else f" in `{piece_name}`"
     others = f" and of {len(edits) - 1} more" if len(edits) > 1 else ""
     oldest = fit.definition.machine.oldest or version
     return (
@@ -43,7 +43,6 @@ class _Edits:
         """The names that the active release has for what this program calls differently."""
         for owner, names in fit.parts.items():
             marks = fit.marks_of(owner)
-            self._removed.update(names.former.gone)  # the release that deletes their marks
             for name, stored_name in names.matched.items():
                 if marks[name].is_removed:
                     self._removed.add(names.called[stored_name])

@@ -26,7 +26,7 @@ class Piece(msgspec.Struct, array_like=True):
     """A function or an assignment that commands use. Clusters store it.
 
     Attributes:
-        name: that it defines.
+        name: that it defines. A command has its name in the log.
         checksum: of its source.
         shape: a checksum that ignores all names, so that no rename changes it.
         declared: those of its names that belong to a field, an attribute, an argument, a command or
@@ -57,13 +57,13 @@ def list_pieces(
         classes: whose objects are in the state, or in arguments.
         declared: see `Piece`.
     """
-    code = _CommandCode(machine, declared)
-    kinds = [machine, *classes]
+    code = _CommandCode(machine, [machine, *classes], declared)
+    log_names = {function.__name__: name for name, function in commands.items()}
     pieces: dict[ast.AST, Piece] = {}
     for name, function in commands.items():
-        for node in code.collect_for(function, kinds):
+        for node in code.collect_for(function):
             if node not in pieces:
-                pieces[node] = _describe(node, declared)
+                pieces[node] = _describe(node, declared, log_names)
             pieces[node].commands.append(name)
     return sorted(pieces.values(), key=lambda piece: (piece.name, piece.checksum, piece.commands))
 
@@ -71,14 +71,16 @@ def list_pieces(
 class _CommandCode(UsedCode):
     """Collects the statements of one command after another, and reads each module once."""
 
-    def __init__(self, machine: type, declared: Collection[str]) -> None:
+    def __init__(self, machine: type, kinds: list[type], declared: Collection[str]) -> None:
         super().__init__(machine)
+        self._kinds = kinds
+        self._class_names = {kind.__name__ for kind in kinds}
         self._declared = declared
         self._stripped: dict[ast.AST, ast.AST] = {}
 
-    def collect_for(self, function: Callable[..., Any], kinds: list[type]) -> set[ast.AST]:
+    def collect_for(self, function: Callable[..., Any]) -> set[ast.AST]:
         self.clear()
-        for kind in kinds:
+        for kind in self._kinds:
             self.add_class(kind, [])
         self.add_function(function)
         return self.collect()
@@ -89,7 +91,9 @@ class _CommandCode(UsedCode):
             and isinstance(node, ast.AnnAssign)
             and (node.value is None or _name_of(node) in self._declared)
         )
-        if is_declaration or _is_task(node):
+        # A call such as `NamedTuple(…)` declares a class, too.
+        is_class = isinstance(node, ast.Assign) and _name_of(node) in self._class_names
+        if is_declaration or is_class or _is_task(node):
             return
         if node not in self._stripped:
             self._stripped[node] = _Stripper().visit(copy.deepcopy(node))
@@ -116,9 +120,6 @@ class _Stripper(ast.NodeTransformer):
     """Removes from a statement what cannot change the effect of a command."""
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
-        if _has_own_decorator(node):  # the description has the defaults of its arguments
-            node.args.defaults = []
-            node.args.kw_defaults = []
         node.decorator_list = [one for one in node.decorator_list if not _is_own_decorator(one)]
         node.returns = None
         return self.generic_visit(node)
@@ -136,13 +137,16 @@ class _Stripper(ast.NodeTransformer):
         return None
 
 
-def _describe(node: ast.AST, declared: Collection[str]) -> Piece:
+def _describe(node: ast.AST, declared: Collection[str], log_names: dict[str, str]) -> Piece:
     name = _name_of(node)
     unnamed = copy.deepcopy(node)
     parameters = None
     if isinstance(unnamed, ast.FunctionDef | ast.AsyncFunctionDef):
         unnamed.name = ""
         parameters = sum(isinstance(inner, ast.arg) for inner in ast.walk(unnamed.args))
+        if name in log_names:  # the description has the arguments of a command
+            name = log_names[name]
+            del unnamed.args
     checksum = checksum_of(unnamed)
     names = _erase_names(unnamed)
     own_declared = sorted(one for one in names if one in declared)

@@ -9,13 +9,15 @@ from __future__ import annotations
 import ast
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
-from decimal import Decimal
+from decimal import Context, Decimal
 from itertools import groupby
 from typing import Any, Final
 
 from rafthttp.state.source.grammar import FIELDS
 
 _SIZE_BYTES: Final = 8
+_CONTEXT: Final = Context()
+"""Without one, `Decimal` would give the thread a context, which its tasks would then share."""
 
 
 def checksum_of(syntax: ast.AST | list[Any]) -> str:
@@ -36,7 +38,8 @@ def _spell(syntax: object, fields_of: Callable[[ast.AST], dict[str, Any]]) -> It
     waiting = [syntax]
     for item in waiting:
         if isinstance(item, ast.Constant) and type(item.value) is int:
-            yield str(Decimal(item.value))  # Python limits the digits of an `int` as text
+            # Python limits the digits of an `int` as text.
+            yield _CONTEXT.to_sci_string(Decimal(item.value, _CONTEXT))
         elif isinstance(item, ast.Constant):
             yield ascii(item.value)  # `repr` depends on the version of Unicode
         elif isinstance(item, ast.AST):

@@ -10,7 +10,7 @@ from importlib.util import module_from_spec, spec_from_file_location
 
 import pytest
 
-from harness.pages import Terminal, block, run_python
+from harness.pages import ROOT, Terminal, block, run_python
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.typed_members import Members
 from harness.waiting import until
@@ -259,6 +259,13 @@ def test_an_edited_command_replays_nothing_without_its_version(release):
     members.call(old.add_coupon, "may")
     with pytest.raises(ReplicaFailedError, match=r"add_coupon.*`version = 2` and `oldest = 1`"):
         members.replayed(release(edited).Shop)
+
+
+@pytest.mark.slow
+def test_the_manual_quotes_what_a_member_says_without_the_pause(release):
+    member = Members(release().Shop).first.restarted(release(NEW_TYPE).Shop)
+    text = (ROOT / "docs/how-to/operating/deploy-a-migration.md").read_text("utf-8")
+    assert f"\n> n3 serves nothing yet: {member.fsm.why_inactive}\n" in text
 
 
 @pytest.mark.slow

@@ -56,12 +56,12 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "828f3204ba9de47ee461199f65566cb1"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "5560fcfb997e9e820464339c5fa00d0d"
     names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
         change_queues compare confirm_lease_members consume declare end end_attempt end_drain
-        end_pause expire expire_all find_holders mark_cache_reads poll_clocks record_silences
-        release renew renew_all_for renew_for report_clock request_run revoke_claim rewind_cache
-        share_cache trim_cache unshare_cache withdraw"""
+        end_pause expire expire_all find_holders mark_cache_reads note_task_marks poll_clocks
+        record_silences release renew renew_all_for renew_for report_clock request_run revoke_claim
+        rewind_cache share_cache trim_cache unshare_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
@@ -73,7 +73,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x0D343804
+    assert crc32(snapshot_of(used_state())) == 0xE8F27EDF
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -201,7 +201,7 @@ def _to_bytes(before):
 
 
 def sample_waits(place, seed, count):
-    """Return some cells for one place."""
+    """Return some cells for one place. A choice that is listed again is more likely."""
     axes = (
         [place],
         HOLDERS,
@@ -209,9 +209,9 @@ def sample_waits(place, seed, count):
         CONTAINERS,
         (0, 1),
         RELEASES,
-        ("waits", *COURSES),
+        (*COURSES, "waits", "is new", "is new"),
         (True, True, False),
         (False, True),
-        (True, False),
+        (True, True, False),
     )
     return Matrix(Wait, axes).sample(f"{seed} {place}", count)

@@ -12,9 +12,13 @@ CELLS_PER_PLACE = 64
 
 
 def is_marked(wait):
-    """Return whether a value that waits has marks with `version=` for all its releases."""
+    """Return whether the programs declare all that a value needs to be right."""
+    if not wait.has_versions or not wait.is_client_declared:
+        return False
+    if wait.course != "waits":
+        return wait.course == "is new"
     is_kept = wait.place == "state" or (wait.place in TASKS and wait.releases == "one")
-    return is_kept and wait.course == "waits" and wait.has_versions and wait.holder not in UNMARKED
+    return is_kept and wait.holder not in UNMARKED
 
 
 @pytest.mark.wide
@@ -22,11 +26,9 @@ def is_marked(wait):
 def test_no_cell_is_wrong_and_the_marked_ones_are_right(place):
     outcomes = {wait: judge_wait(wait) for wait in sample_waits(place, SEED, CELLS_PER_PLACE)}
     marked = [outcome.verdict for wait, outcome in outcomes.items() if is_marked(wait)]
-    verdicts = [outcome.verdict for outcome in outcomes.values()]
 
     assert {wait: one for wait, one in outcomes.items() if one.verdict == "wrong"} == {}
-    assert marked.count("right") >= len(marked) * (1 if place == "state" else 0.9)
-    assert "right" in verdicts
+    assert marked.count("right") / len(marked) >= (0.9 if place in TASKS else 1)
 
 
 @pytest.mark.slow

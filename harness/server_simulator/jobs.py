@@ -31,6 +31,11 @@ DEVICE: ContextVar[Device] = ContextVar("DEVICE")
 """The disk of the running process."""
 
 
+def running_device(loop: VirtualLoop) -> Device:
+    """Return `DEVICE`, also in a callback that has the context of the command that scheduled it."""
+    return DEVICE.get(None) or loop.running_process.context[DEVICE]
+
+
 class VirtualJobs(Generic[_T]):
     """See `threads.Jobs`.
 
@@ -48,7 +53,7 @@ class VirtualJobs(Generic[_T]):
         self._ended = False
         self.blocked_until = 0.0
         self._loop = cast(VirtualLoop, asyncio.get_running_loop())
-        self._device = DEVICE.get()
+        self._device = running_device(self._loop)
         self._device.add(self)
 
     def put(self, job: _T) -> None:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from harness.runs import failed_runs
 from harness.runs.seeds import Failure, Report
 from harness.runs.shrink import shrink_items
-from harness.server_simulator.jobs import DEVICE
+from harness.server_simulator.jobs import running_device
 from harness.server_simulator.logs import recorded_logs
 from harness.server_simulator.loop import VirtualLoop, virtual_loop
 from harness.server_simulator.patches import deterministic
@@ -71,7 +71,7 @@ def simulated(
 ) -> Generator[VirtualLoop]:
     """Make the event loop of one run. An error gets a note with the `call` that repeats it."""
     loop = virtual_loop()
-    loop.executor_delay = lambda: DEVICE.get().busy()
+    loop.executor_delay = lambda: running_device(loop).busy()
     with recorded_logs(loop):
         try:
             with (

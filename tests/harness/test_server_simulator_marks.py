@@ -60,6 +60,11 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
             ["forgotten pause", "skipped an earlier command", "strike: kill leader"],
             id="forgotten pause",
         ),
+        pytest.param(
+            MarkedStep(("index",), "together", "stop", has_guests=True),
+            ["result unavailable"],
+            id="retry",
+        ),
         pytest.param(MarkedStep(MARKED, "together", "crash"), [ALL_SKIPPED], id="all crash"),
         pytest.param(
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
@@ -81,7 +86,6 @@ def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause(
     events = [
         "late booking refused",
         "client refused across a conversion",
-        "result unavailable",
         "refused key used again",
         *(f"task waits through: {change}" for change in step.changes),
     ]

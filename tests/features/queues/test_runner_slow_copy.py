@@ -19,7 +19,7 @@ from rafthttp.features.queues.runner import TaskRunner
 async def test_slow_replication_is_no_stall(is_behind, advances, gives_up):
     in_copy = Consumer(fence=1)
     state = SimpleNamespace(consumer_of=lambda *_: in_copy)
-    fsm = SimpleNamespace(holds_tasks=False)
+    fsm = SimpleNamespace(awaits_activation=False)
     cluster = SimpleNamespace(
         fsm=fsm, state=state, applied_index=1, wait_until=lambda _: asyncio.sleep(0)
     )

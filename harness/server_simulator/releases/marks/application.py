@@ -67,7 +67,13 @@ def _order_class(program: Program) -> type:
 
 
 def _order_command(program: Program, order_class: type, on_applied: OnApplied) -> Any:
-    def store(shop: Any, number: int, customer: str, price: Any, *fax: str) -> int:
+    # All four commands have the same body. Otherwise deleting the marks would edit one.
+    def store(arguments: dict[str, Any]) -> int:
+        shop = arguments["self"]
+        number = arguments["number"]
+        customer = arguments[program.name("name")]
+        price = arguments["price"]
+        fax = [arguments["fax"]] if program.has_fax else []
         orders = getattr(shop, program.name("items"))
         orders[number] = order_class(customer, price, *fax)
         shop.total += price
@@ -76,23 +82,23 @@ def _order_command(program: Program, order_class: type, on_applied: OnApplied) -
         on_applied(number, shop.entry)
         return int(price)
 
-    def add(self, number, name, price, fax=""):  # type: ignore[no-untyped-def] # see below
-        return store(self, number, name, price, fax)
+    if program.has_fax:
 
-    def add_without_fax(self, number, name, price):  # type: ignore[no-untyped-def] # see below
-        return store(self, number, name, price)
+        def add(self, number, name, price, fax=""):  # type: ignore[no-untyped-def] # see below
+            return store(locals())
 
-    def place(self, number, customer, price, fax=""):  # type: ignore[no-untyped-def] # see below
-        return store(self, number, customer, price, fax)
+        def place(self, number, customer, price, fax=""):  # type: ignore[no-untyped-def] # below
+            return store(locals())
 
-    def place_without_fax(self, number, customer, price):  # type: ignore[no-untyped-def] # below
-        return store(self, number, customer, price)
+    else:
 
-    with_fax, without_fax = (
-        (place, place_without_fax) if program.has("rename") else (add, add_without_fax)
-    )
-    function: Any = with_fax if program.has_fax else without_fax
-    function.__name__ = program.name("add")
+        def add(self, number, name, price):  # type: ignore[no-untyped-def,misc] # see below
+            return store(locals())
+
+        def place(self, number, customer, price):  # type: ignore[no-untyped-def,misc] # below
+            return store(locals())
+
+    function: Any = place if program.has("rename") else add
     function.__annotations__ = {
         "number": int,
         program.name("name"): program.renamed(str, "name"),

@@ -323,8 +323,10 @@ class MarksOperator(Operator):
             await self._check_refused(data, index, newest)
         marked: Any = replace(newest, clean_version=min(version, newest.clean_version))
         due = newest.between(version, newest.version)
-        # The order of a migration and a converter is known only within one version.
-        first_version = version + 1 if MIGRATED & due and CONVERTED & due else newest.version
+        # The order of a migration and a converter is known only within one version. And a mark
+        # without a version counts for the release that activates it, which must then be a cut.
+        is_unclear = CONVERTED & due or newest.oldest < newest.version
+        first_version = version + 1 if MIGRATED & due and is_unclear else newest.version
         releases = [*map(newest.earlier, range(first_version, newest.version)), marked]
         self._begin_from(io.BytesIO(data), index, releases[0])
         if version < releases[0].oldest:  # the backup may have a pause, which the activation ends

@@ -106,7 +106,7 @@ class TaskRunner:
 
         Then end the runs, and requeue the unfinished messages.
         """
-        if self._fsm.holds_tasks:
+        if self._fsm.awaits_activation:
             self._await_activation()
         else:
             self._take_messages()
@@ -150,9 +150,9 @@ class TaskRunner:
             )
 
     async def _take_messages_when_active(self) -> None:
-        while self._fsm.holds_tasks:
+        while self._fsm.awaits_activation:
             with suppress(ShutdownError):  # a worker's copy has failed, and may be loaded again
-                await self._cluster.wait_until(lambda _: not self._fsm.holds_tasks)
+                await self._cluster.wait_until(lambda _: not self._fsm.awaits_activation)
         if not self._is_stopping:
             self._take_messages()
 
@@ -241,7 +241,7 @@ class TaskRunner:
         if self._is_stopping or self._cluster.state.is_draining():
             self._consumer.requeue(delivery.number)
             return
-        if self._fsm.holds_tasks:
+        if self._fsm.awaits_activation:
             self._await_activation()
             self._consumer.requeue(delivery.number)
             return

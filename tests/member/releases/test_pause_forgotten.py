@@ -4,6 +4,7 @@ import asyncio
 import logging
 from decimal import Decimal
 
+import msgspec
 import pytest
 
 from harness.servers.deployments import deploy, guard_of
@@ -23,6 +24,7 @@ from rafthttp import (
     command,
 )
 from rafthttp.member.copies import guard
+from rafthttp.member.copies.reports import ReportRequest
 from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError
 from rafthttp.state.builtin.versions import Versions
 
@@ -240,3 +242,13 @@ async def test_a_new_worker_of_an_old_member_boots_and_gets_the_state_in_the_pau
         assert [order.price for order in fsm.application.orders] == [450, 100]
         with pytest.raises(PausedError):
             await worker.call(EuroShop.total)
+
+
+async def test_the_previous_release_can_read_a_report():
+    async with Node(CentShop) as node:
+        await node.call(CentShop.add, 450)
+        report = node._runner.parts().agreement.report(ReportRequest(0).encode())
+
+    # Release 0.12 refuses a report with more than its 14 fields, of which the 12th is a flag.
+    fields = msgspec.msgpack.decode(report)
+    assert (len(fields), fields[11]) == (14, True)

@@ -129,6 +129,7 @@ async def test_a_release_without_a_command_of_the_log_is_refused(tmp_path):
 def test_a_call_that_the_member_has_never_run_does_not_hide_one_that_it_has_run():
     class Last(StateMachine):
         version = 2
+        oldest = 1
         price: int = 1
 
     shop = release(int)

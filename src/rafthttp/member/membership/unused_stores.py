@@ -41,7 +41,7 @@ _HOUSEKEEPING: Final = tuple(
         *("activate", "compare"),
         *("poll_clocks", "report_clock", "confirm_lease_members", "share_cache", "unshare_cache"),
         *("acquire", "renew", "renew_for", "renew_all_for", "release", "withdraw"),
-        *("record_silences", "expire", "expire_all"),
+        *("record_silences", "expire", "expire_all", "note_task_marks"),
         *("find_holders", "declare", "begin", "end", "begin_attempt", "end_attempt", "consume"),
     )
 )

@@ -14,7 +14,7 @@ from rafthttp.state.source.command_code import Piece
 from rafthttp.state.values.annotations.names import owner_of_command
 
 
-def explain_edit(fit: Comparison, version: int) -> str | None:
+def explain_edit(fit: Comparison, version: int, oldest: int) -> str | None:
     """Return the refusal of a program with an edited command, or None."""
     edits = _Edits(fit).find() if version == fit.active.version else {}
     if not edits:
@@ -23,11 +23,10 @@ def explain_edit(fit: Comparison, version: int) -> str | None:
     method = fit.definition.methods[name]
     where = "" if piece_name == name else f" in `{piece_name}`"
     others = f" and of {len(edits) - 1} more" if len(edits) > 1 else ""
-    oldest = fit.definition.machine.oldest or version
     return (
         f"the code of the command {method.label}{others} has changed{where}, but `version` is still"
         f" {version}. If it does the same as before, write `version = {version + 1}` and"
-        f" `oldest = {oldest}` in {fit.definition.name}. If not, write `version = {version + 1}`"
+        f" `oldest = {oldest or version}` in {fit.definition.name}. If not, write `version = {version + 1}`"
         " without `oldest`, and deploy that after `rafthttp release pause --drain`"
     )
 

@@ -33,8 +33,8 @@ def effect(data, time_ns=5):
 def test_every_command_has_an_effect_or_is_known_to_leave_keys_and_clock_alone():
     harmless = """acquire activate begin begin_attempt begin_drain begin_pause compare
         confirm_lease_members declare end end_attempt end_drain end_pause expire expire_all
-        find_holders mark_cache_reads poll_clocks record_silences release renew renew_all_for
-        renew_for request_run revoke_claim share_cache withdraw"""
+        find_holders mark_cache_reads note_task_marks poll_clocks record_silences release renew
+        renew_all_for renew_for request_run revoke_claim share_cache withdraw"""
     found = [name for name in ClusterState._define().commands() if effect(head_of(name)) is None]
     assert sorted(found) == [f"raft.{name}" for name in harmless.split()]
 

@@ -43,7 +43,6 @@ class First(StateMachine):
     """The release before the change."""
 
     orders: dict[int, _FirstOrder]
-    order_class = _FirstOrder
 
     @command
     def fill(self, count: int) -> None:
@@ -54,16 +53,7 @@ class First(StateMachine):
     @command
     def place(self, name: str, cents: int) -> None:
         """Store an order."""
-        if self.version < 2:
-            order = self.order_class(cents, name)
-        else:
-            order = self.order_class(_to_euros(cents), "", *_split(name))
-        self.orders[len(self.orders)] = order
-
-    @query
-    def active_version(self) -> int:
-        """Return the version whose shape the state has."""
-        return self.entry.version
+        self.orders[len(self.orders)] = _FirstOrder(cents, name)
 
 
 class ByHand(First):
@@ -71,7 +61,16 @@ class ByHand(First):
 
     version = 2
     orders: dict[int, _MigratedOrder]
-    order_class = _MigratedOrder
+
+    @command
+    def place(self, name: str, cents: int) -> None:
+        """Store an order."""
+        self.orders[len(self.orders)] = _MigratedOrder(_to_euros(cents), "", *_split(name))
+
+    @query
+    def active_version(self) -> int:
+        """Return the version whose shape the state has."""
+        return self.entry.version
 
     @migration(version=2)
     def convert(self) -> None:
@@ -86,7 +85,16 @@ class Converting(First):
 
     version = 2
     orders: dict[int, _ConvertedOrder]
-    order_class = _ConvertedOrder
+
+    @command
+    def place(self, name: str, cents: int) -> None:
+        """Store an order."""
+        self.orders[len(self.orders)] = _ConvertedOrder(_to_euros(cents), "", *_split(name))
+
+    @query
+    def active_version(self) -> int:
+        """Return the version whose shape the state has."""
+        return self.entry.version
 
 
 _RELEASES = {release.__name__: release for release in (First, ByHand, Converting)}

@@ -104,6 +104,17 @@ NO_EDITS = {
     ],
     "a removed attribute": REMOVED_ATTRIBUTE,
     "a new argument, also of a shared helper": NEW_ARGUMENT,
+    "a new argument in a variable and in a condition": [
+        ("name: str, price: int) ->", "name: str, price: int, tip: int = 0) ->"),
+        (
+            "self.total += order.with_tax()",
+            "due = order.with_tax() + tip\n        self.total += due",
+        ),
+        (
+            "        self.orders[name] =",
+            "        if tip:\n            order.fax = ''\n        self.orders[name] =",
+        ),
+    ],
     "a new argument of a renamed command": [
         *NEW_ARGUMENT,
         ("@command\n    def place(", "@command(name='place')\n    def sell("),
@@ -126,6 +137,14 @@ EDITS = {
     "a body beside a rename": ([*RENAMED_FIELD, ("total += ", "total -= ")], r"Shop.place\(\)"),
     "a method beside a removal": (REMOVED_ATTRIBUTE + TAX, "in `with_tax`"),
     "a constant beside a new argument": (NEW_ARGUMENT + LIMIT, "in `LIMIT`"),
+    "a statement beside a new argument": (
+        [*NEW_ARGUMENT, ("order.with_tax()", "order.with_tax() + 1")],
+        r"Shop.place\(\)",
+    ),
+    "a deleted statement beside a new argument": (
+        [*NEW_ARGUMENT, ('        order.fax = "none"\n', "")],
+        r"Shop.place\(\)",
+    ),
     "a method beside a new argument": (NEW_ARGUMENT + TAX, "in `with_tax`"),
 }
 
@@ -176,6 +195,21 @@ def test_an_edit_under_the_same_version_replays_nothing_and_is_named(release, ch
         replay_with(release(), release(*replacements))
     assert "`version = 2` and `oldest = 1`" in str(raised.value)
     assert "`version = 2` without `oldest`" in str(raised.value)
+
+
+def test_the_validator_of_a_model_that_a_command_builds_counts(release):
+    as_model = [
+        ("@dataclass\nclass Order:", "import pydantic\nclass Order(pydantic.BaseModel):"),
+        (
+            "    def with_tax",
+            (
+                "    @pydantic.field_validator('price')\n    @classmethod\n"
+                "    def rounded(cls, price):\n        return price // 2 * 2\n    def with_tax"
+            ),
+        ),
+    ]
+    with pytest.raises(ReplicaFailedError, match="in `rounded`"):
+        replay_with(release(*as_model), release(*as_model, ("// 2 * 2", "// 3 * 3")))
 
 
 def test_an_edit_that_is_declared_to_do_the_same_rolls(release):

@@ -9,6 +9,8 @@ This is a good check, and no proof. It sees no library, and nothing without sour
 
 from __future__ import annotations
 
+from collections import Counter
+
 from rafthttp.state.marks.comparison import Comparison
 from rafthttp.state.source.command_code import Piece
 from rafthttp.state.values.annotations.names import owner_of_command
@@ -26,8 +28,9 @@ def explain_edit(fit: Comparison, version: int, oldest: int) -> str | None:
     return (
         f"the code of the command {method.label}{others} has changed{where}, but `version` is still"
         f" {version}. If it does the same as before, write `version = {version + 1}` and"
-        f" `oldest = {oldest or version}` in {fit.definition.name}. If not, write `version = {version + 1}`"
-        " without `oldest`, and deploy that after `rafthttp release pause --drain`"
+        f" `oldest = {oldest or version}` in {fit.definition.name}. If not, write"
+        f" `version = {version + 1}` without `oldest`, and deploy that after"
+        " `rafthttp release pause --drain`"
     )
 
 
@@ -86,12 +89,19 @@ class _Edits:
         )
 
     def _takes_new_argument(self, piece: Piece, own: list[Piece]) -> bool:
-        """Return whether a function has more parameters, for a command that has more, too."""
-        parameters = piece.parameters
-        if parameters is None:
-            return False
+        """Return whether a function has only changed to pass on or use a command's new argument."""
         fit = self._fit
         owners = fit.parts.keys() & map(owner_of_command, piece.commands)
         return any(map(fit.added_parts, owners)) and any(
-            one.name == piece.name and (one.parameters or 0) > parameters for one in own
+            one.name == piece.name and _only_uses_new_parameters(piece, one) for one in own
         )
+
+
+def _only_uses_new_parameters(before: Piece, now: Piece) -> bool:
+    """Return whether a function has more parameters, and each new statement depends on one."""
+    if before.parameters is None or len(now.parameters or ()) <= len(before.parameters):
+        return False
+    earlier = set(before.parameters)
+    independent = Counter(shape for shape, used in now.statements if earlier.issuperset(used))
+    is_shorter = len(now.statements) < len(before.statements)
+    return not is_shorter and independent <= Counter(shape for shape, _ in before.statements)

@@ -18,6 +18,8 @@ from rafthttp.state.source.syntax import checksum_of
 from rafthttp.state.source.used_code import UsedCode
 
 _OWN_DECORATORS: Final = frozenset({"command", "query", "migration"})
+_AFTER_INIT: Final = ("model_post_init", "__attrs_post_init__")
+_BLOCKS: Final = ("body", "handlers", "cases", "orelse", "finalbody")
 _SELF: Final = "self."
 """Stands before a name that the code has looked up on the state machine itself."""
 
@@ -31,7 +33,8 @@ class Piece(msgspec.Struct, array_like=True):
         shape: a checksum that ignores all names, so that no rename changes it.
         declared: those of its names that belong to a field, an attribute, an argument, a command or
             a class of the state.
-        parameters: how many it has, or None if it is no function.
+        parameters: their names, or None if it is no function.
+        statements: those of a function, each by its shape and the parameters that it depends on.
         commands: that use it.
     """
 
@@ -39,7 +42,8 @@ class Piece(msgspec.Struct, array_like=True):
     checksum: str
     shape: str
     declared: list[str]
-    parameters: int | None
+    parameters: list[str] | None
+    statements: list[tuple[str, list[str]]]
     commands: list[str]
 
 
@@ -109,6 +113,23 @@ class _CommandCode(UsedCode):
                     self._names += [(one, _SELF + inner.attr) for one in self._holders.values()]
             elif isinstance(inner, ast.Name) and inner.id not in local_names:
                 self._look_up(scope, inner.id)
+            if (
+                isinstance(inner, ast.Name | ast.Attribute)
+                and _last_name(inner) in self._class_names
+            ):
+                self._add_validators(_last_name(inner))
+
+    def _add_validators(self, class_name: str) -> None:
+        """Add what pydantic or attrs call when a command builds an object of a class."""
+        kinds = [kind for kind in self._kinds if kind.__name__ == class_name]
+        bases = {base.__name__ for kind in kinds for base in kind.__mro__}
+        for holder in self._holders.values():
+            if getattr(holder.node, "name", None) in bases:
+                self._names += [
+                    (holder, name)
+                    for name, nodes in holder.bindings.items()
+                    if name in _AFTER_INIT or any(map(_is_validator, nodes))
+                ]
 
     def _follow(self, scope: Scope, name: str) -> None:
         # `orders.get(…)` calls no query `get`.
@@ -141,16 +162,44 @@ def _describe(node: ast.AST, declared: Collection[str], log_names: dict[str, str
     name = _name_of(node)
     unnamed = copy.deepcopy(node)
     parameters = None
+    statements = []
     if isinstance(unnamed, ast.FunctionDef | ast.AsyncFunctionDef):
         unnamed.name = ""
-        parameters = sum(isinstance(inner, ast.arg) for inner in ast.walk(unnamed.args))
+        parameters = [inner.arg for inner in ast.walk(unnamed.args) if isinstance(inner, ast.arg)]
+        origins = {parameter: {parameter} for parameter in parameters}
+        statements = list(_list_statements(copy.deepcopy(unnamed.body), origins, set()))
         if name in log_names:  # the description has the arguments of a command
             name = log_names[name]
             del unnamed.args
     checksum = checksum_of(unnamed)
     names = _erase_names(unnamed)
     own_declared = sorted(one for one in names if one in declared)
-    return Piece(name, checksum, checksum_of(unnamed), own_declared, parameters, [])
+    return Piece(name, checksum, checksum_of(unnamed), own_declared, parameters, statements, [])
+
+
+def _list_statements(
+    block: list[Any], origins: dict[str, set[str]], conditions: set[str]
+) -> Iterator[tuple[str, list[str]]]:
+    """Take a block apart into `Piece.statements`. A statement with a body counts without that.
+
+    Args:
+        block: its statements, or the clauses of a `try` or a `match`.
+        origins: for each variable, the parameters that it depends on. This adds to it.
+        conditions: the parameters that decide whether the block runs.
+    """
+    for statement in block:
+        if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
+            continue  # a docstring
+        inner_blocks = [vars(statement).pop(field, []) for field in _BLOCKS]
+        names = [one for one in ast.walk(statement) if isinstance(one, ast.Name)]
+        used = conditions.union(*(origins.get(one.id, ()) for one in names))
+        for one in names:
+            if isinstance(one.ctx, ast.Store):
+                origins[one.id] = origins.get(one.id, set()) | used
+        _erase_names(statement)
+        yield checksum_of(statement), sorted(used)
+        for inner_block in inner_blocks:
+            yield from _list_statements(inner_block, origins, used)
 
 
 def _erase_names(node: ast.AST) -> set[str]:
@@ -204,6 +253,10 @@ def _is_own_decorator(node: ast.AST) -> bool:
 
 def _has_own_decorator(node: ast.AST) -> bool:
     return any(map(_is_own_decorator, getattr(node, "decorator_list", ())))
+
+
+def _is_validator(node: ast.AST) -> bool:
+    return any(_last_name(one).endswith("validator") for one in getattr(node, "decorator_list", ()))
 
 
 def _is_task(node: ast.AST) -> bool:

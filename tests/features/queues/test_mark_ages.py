@@ -52,7 +52,7 @@ def test_a_parameter_without_a_mark_fails_the_trial(kind, is_dead):
     (fault,) = members.release(shop_of(Price, 2), make_task(kind))
 
     assert fault.startswith(f"a {'dead letter' if is_dead else 'message'} waits for the task bill")
-    assert "what value means: give it a mark" in fault
+    assert "the meaning of value: give each that has changed a mark" in fault
     assert "write @node.task(version=2)" in fault
     assert ("rafthttp queue purge --dead task/bill" in fault) is is_dead
 
@@ -65,6 +65,16 @@ def test_the_version_of_a_task_lets_its_unmarked_values_pass():
 
     assert members.release(shop_of(Price, 2), task) == []
     assert members.read_tasks(task) == [(7, Decimal("4.5"))]
+
+
+def test_the_trial_names_every_parameter_for_which_the_tasks_version_would_vouch():
+    def bill(tag: str, amount: Decimal): ...
+
+    members = with_task("ann", 450)
+
+    (fault,) = members.release(shop_of(Price, 2), TaskSignature("bill", bill))
+
+    assert "the meaning of tag, amount:" in fault
 
 
 def test_a_task_without_arguments_needs_no_version():
@@ -80,7 +90,7 @@ def test_a_unit_that_moves_to_a_new_name_is_not_given_to_a_bare_parameter():
 
     (fault,) = members.release(shop_of(order, 2), make_task(int))
 
-    assert "version 2 may have changed what value means" in fault
+    assert "version 2 may have changed the meaning of value" in fault
 
 
 @pytest.mark.parametrize("rewrites", [False, True])

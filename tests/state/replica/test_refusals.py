@@ -28,8 +28,8 @@ GO_FORWARD = (
     f"{CANNOT}: it seems to be older than its data, and an active release cannot be rolled back."
     " If it is a new release:"
     ' Shop.note is missing: mark its new name with Renamed("note"), or keep it for one'
-    " release with the mark Removed(dropped=True). Start the active release, or correct the new"
-    " one"
+    " release with the mark Removed(dropped=True), or Removed(into=…) if its values move. Start"
+    " the active release, or correct the new one"
 )
 
 

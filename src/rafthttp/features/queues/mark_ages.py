@@ -151,8 +151,17 @@ class MarkAges:
             if place in undated and age.is_exact:
                 self._check_undated(place, value, age)
         for version in later:
-            for place, value, _ in self._find_unconverted(values, version, later[0]):
-                self._check_unconverted(place, value, version, checked)
+            doubtful = {
+                _name(place): None
+                for place, value, _ in self._find_unconverted(values, version, later[0])
+                if self._may_have_changed(place, value, version)
+            }
+            if doubtful and checked < version:  # it names all, because `version` vouches for all
+                raise EarlierTypeError(
+                    f"version {version} may have changed the meaning of {', '.join(doubtful)}: give"
+                    " each that has changed a mark with convert=. Only if all the others are"
+                    f" unchanged, write @node.task(version={version})"
+                )
 
     def _check_record(self, age: Age, record: TaskMarks) -> None:
         """Refuse a message that a deleted mark concerns, also if its version was only raised."""
@@ -245,13 +254,17 @@ class MarkAges:
             one for one in values if one.place not in places and one.holder_id not in holder_ids
         ]
 
-    def _check_unconverted(self, place: Place, value: Any, version: int, checked: int) -> None:
-        """Refuse a value that a version may have changed, although no converter gets it."""
+    def _may_have_changed(self, place: Place, value: Any, version: int) -> bool:
+        """Return whether a version may have changed a value that no converter gets.
+
+        Raises:
+            EarlierTypeError: it has, and the mark is gone.
+        """
         assert self._fit is not None, "only then are there steps"
         fit = self._fit
         part = self._parts[place]
         if part.marks.is_removed and (part.marks.into == () or value == part.default):
-            return
+            return False
         step = self._steps[version]
         owner = fit.table.names.get(place.holder, "?")
         if owner in fit.parts and step is not Step.EVERYTHING:
@@ -263,15 +276,8 @@ class MarkAges:
                     " messages wait"
                 )
             is_migrated = not converted_at and stored_name in fit.active.retyped.get(owner, ())
-            if converted_at < version and not is_migrated:
-                return
-        elif step is Step.VALUES and not part.marks.was and _has_only_objects(part.kind):
-            return
-        if checked < version:
-            raise EarlierTypeError(
-                f"version {version} may have changed what {_name(place)} means: give it a mark with"
-                f" convert=. If it is unchanged, write @node.task(version={version})"
-            )
+            return converted_at > version or is_migrated
+        return not (step is Step.VALUES and not part.marks.was and _has_only_objects(part.kind))
 
 
 def find_floor(*records: TaskMarks) -> int:

@@ -13,7 +13,8 @@ from rafthttp.raft.errors import PausedError, VersionError
 _NOTE: Final = "Nothing was done. Deploy this client with the code that the members run"
 
 DECLARE_VERSION: Final = (
-    "A client without a node needs the `version` of the state machine, as in Client(version=2)"
+    "A client without a node needs the `version` of the state machine, as in"
+    " Client(version=Shop.version)"
 )
 
 

@@ -71,6 +71,7 @@ async def test_an_index_that_is_too_old_or_foreign_begins_again(
 
 class NextSeats(Seats):
     version = 2
+    oldest = 1
     prices: dict[str, int]
 
 

@@ -18,6 +18,7 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.feature import shortened
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.arguments import write_body
+from rafthttp.features.queues.task_versions import Age, add_age
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
 
 ODD, SHOWN = "<b>\n\x1b[2J\u202e", r"<b>\n\x1b[2J\u202e"
@@ -111,7 +112,7 @@ async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path,
         assert json.loads(line).items() >= {"task": "mail", "body": arguments}.items()
         assert (await operator.run(*show, "--raw"))[1].count("hunter2") == 2
         (line,) = await operator.run(*show, "--raw", "--json")
-        assert b64decode(json.loads(line)["body_base64"]) == body
+        assert b64decode(json.loads(line)["body_base64"]) == add_age(body, Age(1, is_exact=True))
 
 
 @pytest.mark.slow

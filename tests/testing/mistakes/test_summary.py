@@ -151,7 +151,12 @@ def test_a_changed_field_is_named_with_its_test(request, name, step, later):
 
 
 def test_a_change_before_the_first_command_is_named_once_for_all_tests():
-    test = with_node(reading(lambda shop: shop.stock.update(tea=1)), node=new_node())
+    async def finish_activation(node):  # the summary sees no change while that is being applied
+        await node.read()
+        await node.raft.barrier()
+
+    change = reading(lambda shop: shop.stock.update(tea=1))
+    test = with_node(finish_activation, change, node=new_node())
     (line,) = summary_of(test, test, test)
     assert "(and 2 more): Shop.stock was changed outside a command. " in line
 

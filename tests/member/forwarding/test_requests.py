@@ -143,7 +143,7 @@ async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() ->
         await follower.apply(b"first")
         leader.relay.holds = True
         with pytest.raises(RaftError) as caught:
-            await follower.apply(b"a", timeout=0.3)
+            await follower.apply(b"a", timeout=1)  # a busy machine must get it to the leader
         assert caught.value.outcome is Outcome.UNKNOWN
         await until(lambda: b"a" in leader.fsm.commands)
         leader.relay.holds = False

@@ -26,6 +26,10 @@ SameLevel = IntEnum("Level", {"LOW": 1, "HIGH": 2})
 WithBack = Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)]
 Seconds = Annotated[int, Was(int, convert=lambda minutes: minutes * 60, version=2)]
 Card = make_dataclass("Card", [("number", int)])
+Cents = make_dataclass("Cents", [("amount", int)])
+Mills = make_dataclass("Mills", [("amount", int)])
+InMills = Annotated[Mills, Was(Cents, convert=lambda cents: Mills(cents.amount * 10))]
+Swapped = Annotated[SameLevel, Was(OldLevel, convert=lambda old: SameLevel(3 - old))]
 
 
 def order(*fields):
@@ -81,10 +85,16 @@ REFUSED = {
         *without_version(Level, OldLevel, lambda old: Level(old + 1)),
         "version=2. The converter then gets every earlier value, such as <OldLevel.LOW: 1>, which",
     ),
-    "enum with the same members": (
-        *without_version(SameLevel, OldLevel, lambda old: SameLevel(3 - old)),
+    "enum with the same members": (OldLevel, changed(Swapped), "looks converted already"),
+    "that enum without any version": (OldLevel, shop_of(Swapped), "and the class the version 2"),
+    "class with the same attributes": (Cents, changed(InMills), "looks converted already"),
+    "that class in a list": (list[Cents], changed(list[InMills]), "looks converted already"),
+    "that class after an earlier mark": (
+        Annotated[Cents, Was(int, convert=Cents)],
+        changed(InMills),
         "looks converted already",
     ),
+    "that class without any version": (Cents, shop_of(InMills), "and the class the version 2"),
     "beside a migration": (
         int,
         with_migration(Price),
@@ -152,13 +162,20 @@ def test_the_start_the_trial_and_a_backup_refuse_it(earlier, second, text, tmp_p
         without_version(list[str], str, str.split),
         without_version(Level, int, Level),
         without_version(Level, OldLevel, Level),
+        (InMills, changed(InMills)),
+        (Swapped, changed(Swapped)),
+        (Decimal, shop_of(Price)),
         (int, changed(int, oldest=1)),
         (
             order(("fax", str, "")),
             changed(order(("fax", Annotated[str, Removed(dropped=True)], "")), oldest=1),
         ),
     ],
-    ids=["type", "None", "values", "items", "enum", "same meaning", "rule", "removal"],
+    ids=[
+        *("type", "None", "values", "items", "enum", "same meaning"),
+        *("class that began with its mark", "enum that began with its mark", "shared alias"),
+        *("rule", "removal"),
+    ],
 )
 def test_a_release_that_leaves_no_doubt_needs_no_further_keyword(earlier, second):
     assert list_faults(earlier, second) == []

@@ -45,11 +45,12 @@ class ConverterFit:
     def __init__(self, fit: Comparison) -> None:
         self._fit = fit
         self._own = list_converters(fit.definition, fit.table)
+        self._past = fit.active.converters or {}
 
     def next_record(self) -> Converters:
         """Return `Description.converters` as it is after the activation of this program."""
         fit = self._fit
-        record = {owner: dict(parts) for owner, parts in fit.active.converters.items()}
+        record = {owner: dict(parts) for owner, parts in self._past.items()}
         for owner, parts in self._own.items():
             stored_names = fit.parts[owner].stored if owner in fit.parts else {}
             for name, own in parts.items():
@@ -102,7 +103,7 @@ class ConverterFit:
         fit = self._fit
         deleted = {
             past.version: f"{past.name}() of {fit.name_part(owner, name)}"
-            for owner in sorted(fit.active.converters.keys() & fit.parts.keys(), reverse=True)
+            for owner in sorted(self._past.keys() & fit.parts.keys(), reverse=True)
             for name in fit.parts[owner].matched
             if (past := self._find_past(owner, name)) and past.leaves_type
             if past.version != fit.marks_of(owner)[name].was_version
@@ -126,10 +127,8 @@ class ConverterFit:
                 if 0 < fit.marks_of(owner)[name].conversion.version <= fit.active.version:
                     yield owner, name
         for owner, name, own in self._list_known():
-            looks_done = own.version <= fit.active.version and name in fit.fitting_both.get(
-                owner, ()
-            )
-            if looks_done and not self.has_had(owner, name):
+            is_due = 0 < own.version <= fit.active.version
+            if is_due and name in fit.fitting_both.get(owner, ()) and not self.has_had(owner, name):
                 yield owner, name
 
     def _list_known(self) -> Iterator[tuple[str, str, RecordedConverter]]:
@@ -141,7 +140,7 @@ class ConverterFit:
 
     def _find_past(self, owner: str, name: str) -> RecordedConverter | None:
         stored_name = self._fit.parts[owner].matched[name]
-        return self._fit.active.converters.get(owner, {}).get(stored_name)
+        return self._past.get(owner, {}).get(stored_name)
 
     def _has_only_new_type(self, owner: str, name: str) -> bool:
         """Return whether a mark changes the type of a part to the one that it has already."""

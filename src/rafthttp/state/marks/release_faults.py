@@ -95,9 +95,10 @@ def _find_missing_versions(fit: Fit) -> Iterator[str]:
     for owner, name, marked, member in fit.idle_marks:
         if marked.mark not in named:
             named.add(marked.mark)
+            example = "" if member is None else f", such as {try_converter(marked, member).text}"
             yield (
                 f"{fit.name_part(owner, name)} looks converted already: {add}. The converter then"
-                f" gets every earlier value, such as {try_converter(marked, member).text}"
+                f" gets every earlier value{example}. If they need no conversion, delete the mark"
             )
     for owner, name in _list_parts(fit.earlier_types):
         for marked in list_marked_types(fit, owner, name):

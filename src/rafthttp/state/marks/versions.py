@@ -150,7 +150,7 @@ class VersionFit:
         active = self._active
         past = self._migrations.between(0, active.version)
         last_version = past[-1].version if past else self._migrations.deleted_version
-        converters = [one for parts in active.converters.values() for one in parts.values()]
+        converters = [one for parts in (active.converters or {}).values() for one in parts.values()]
         is_of_converter = not past and any(one.version == last_version for one in converters)
         if active.migrated == last_version or (active.migrated < last_version and is_of_converter):
             return []

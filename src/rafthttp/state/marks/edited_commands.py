@@ -9,10 +9,11 @@ This is a good check, and no proof. It sees no library, and nothing without sour
 
 from __future__ import annotations
 
-from collections import Counter
+import ast
 
 from rafthttp.state.marks.comparison import Comparison
 from rafthttp.state.source.command_code import Piece
+from rafthttp.state.source.new_parameters import list_new_defaults, only_uses_new_parameters
 from rafthttp.state.values.annotations.names import owner_of_command
 
 
@@ -69,7 +70,7 @@ class _Edits:
         return (
             self._follows_rename(piece, own)
             or self._follows_removal(piece, command)
-            or self._takes_new_argument(piece, own)
+            or self._takes_new_argument(piece, command)
         )
 
     def _follows_rename(self, piece: Piece, own: list[Piece]) -> bool:
@@ -88,20 +89,25 @@ class _Edits:
             for one in self._fit.active.sources
         )
 
-    def _takes_new_argument(self, piece: Piece, own: list[Piece]) -> bool:
+    def _takes_new_argument(self, piece: Piece, command: str) -> bool:
         """Return whether a function has only changed to pass on or use a command's new argument."""
         fit = self._fit
         owners = fit.parts.keys() & map(owner_of_command, piece.commands)
-        return any(map(fit.added_parts, owners)) and any(
-            one.name == piece.name and _only_uses_new_parameters(piece, one) for one in own
+        if not any(map(fit.added_parts, owners)):
+            return False
+        functions = [
+            (one, syntax)
+            for one, syntax in fit.definition.command_syntax
+            if isinstance(syntax, ast.FunctionDef)
+        ]
+        defaults = [
+            default
+            for one, syntax in functions
+            if (owner := owner_of_command(one.name)) in owners
+            for default in list_new_defaults(syntax, fit.parts[owner].matched)
+        ]
+        return any(
+            only_uses_new_parameters(piece, syntax, defaults)
+            for one, syntax in functions
+            if one.name == piece.name and command in one.commands
         )
-
-
-def _only_uses_new_parameters(before: Piece, now: Piece) -> bool:
-    """Return whether a function has more parameters, and each new statement depends on one."""
-    if before.parameters is None or len(now.parameters or ()) <= len(before.parameters):
-        return False
-    earlier = set(before.parameters)
-    independent = Counter(shape for shape, used in now.statements if earlier.issuperset(used))
-    is_shorter = len(now.statements) < len(before.statements)
-    return not is_shorter and independent <= Counter(shape for shape, _ in before.statements)

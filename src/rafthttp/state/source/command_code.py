@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import copy
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -47,13 +47,27 @@ class Piece(msgspec.Struct, array_like=True):
     commands: list[str]
 
 
+class Statement(NamedTuple):
+    """One statement of a function.
+
+    Attributes:
+        syntax: without its body, if it has one.
+        parameters: those that decide what it does, or whether it runs.
+        origins: for each variable in it, the parameters that this depends on.
+    """
+
+    syntax: ast.AST
+    parameters: list[str]
+    origins: dict[str, set[str]]
+
+
 def list_pieces(
     machine: type,
     commands: dict[str, Callable[..., Any]],
     classes: Iterable[type],
     declared: Collection[str],
-) -> list[Piece]:
-    """Return the pieces of some commands, or raise `NoSourceError`.
+) -> list[tuple[Piece, ast.AST]]:
+    """Return the pieces of some commands with their syntax, or raise `NoSourceError`.
 
     Args:
         machine: the class of the state machine.
@@ -69,7 +83,8 @@ def list_pieces(
             if node not in pieces:
                 pieces[node] = _describe(node, declared, log_names)
             pieces[node].commands.append(name)
-    return sorted(pieces.values(), key=lambda piece: (piece.name, piece.checksum, piece.commands))
+    pairs = [(piece, node) for node, piece in pieces.items()]
+    return sorted(pairs, key=lambda pair: (pair[0].name, pair[0].checksum, pair[0].commands))
 
 
 class _CommandCode(UsedCode):
@@ -165,9 +180,8 @@ def _describe(node: ast.AST, declared: Collection[str], log_names: dict[str, str
     statements = []
     if isinstance(unnamed, ast.FunctionDef | ast.AsyncFunctionDef):
         unnamed.name = ""
-        parameters = [inner.arg for inner in ast.walk(unnamed.args) if isinstance(inner, ast.arg)]
-        origins = {parameter: {parameter} for parameter in parameters}
-        statements = list(_list_statements(copy.deepcopy(unnamed.body), origins, set()))
+        parameters = list_parameters(unnamed)
+        statements = [(shape_of(one.syntax), one.parameters) for one in list_statements(unnamed)]
         if name in log_names:  # the description has the arguments of a command
             name = log_names[name]
             del unnamed.args
@@ -177,10 +191,21 @@ def _describe(node: ast.AST, declared: Collection[str], log_names: dict[str, str
     return Piece(name, checksum, checksum_of(unnamed), own_declared, parameters, statements, [])
 
 
-def _list_statements(
+def list_parameters(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
+    """Return the names of a function's parameters."""
+    return [inner.arg for inner in ast.walk(function.args) if isinstance(inner, ast.arg)]
+
+
+def list_statements(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[Statement]:
+    """Take a copy of a function apart into its statements."""
+    origins = {parameter: {parameter} for parameter in list_parameters(function)}
+    return list(_split_block(copy.deepcopy(function.body), origins, set()))
+
+
+def _split_block(
     block: list[Any], origins: dict[str, set[str]], conditions: set[str]
-) -> Iterator[tuple[str, list[str]]]:
-    """Take a block apart into `Piece.statements`. A statement with a body counts without that.
+) -> Iterator[Statement]:
+    """Yield the statements of a block, and those in their bodies.
 
     Args:
         block: its statements, or the clauses of a `try` or a `match`.
@@ -192,14 +217,21 @@ def _list_statements(
             continue  # a docstring
         inner_blocks = [vars(statement).pop(field, []) for field in _BLOCKS]
         names = [one for one in ast.walk(statement) if isinstance(one, ast.Name)]
-        used = conditions.union(*(origins.get(one.id, ()) for one in names))
+        own_origins = {one.id: origins[one.id] for one in names if one.id in origins}
+        used = conditions.union(*own_origins.values())
         for one in names:
             if isinstance(one.ctx, ast.Store):
                 origins[one.id] = origins.get(one.id, set()) | used
-        _erase_names(statement)
-        yield checksum_of(statement), sorted(used)
+        yield Statement(statement, sorted(used), own_origins)
         for inner_block in inner_blocks:
-            yield from _list_statements(inner_block, origins, used)
+            yield from _split_block(inner_block, origins, used)
+
+
+def shape_of(syntax: ast.AST) -> str:
+    """Return a checksum that ignores all names."""
+    unnamed = copy.deepcopy(syntax)
+    _erase_names(unnamed)
+    return checksum_of(unnamed)
 
 
 def _erase_names(node: ast.AST) -> set[str]:

@@ -14,7 +14,7 @@ _CONSUMER = "consumer/worker"
 
 
 class Senders(Cluster):
-    """A `version` of None stands for a client that declares none."""
+    """A `version` of None stands for a client that declares none. It may also be `Versions`."""
 
     def release(self, machine, *tasks):
         """Deploy a class and its tasks, and activate them. Or return why that is refused."""
@@ -32,7 +32,7 @@ class Senders(Cluster):
 
     def enqueue(self, task, *args, version=None):
         """Add a task, by its name or its signature, and return the number of its message."""
-        return self._change(build_enqueue_call(task, args, {}, 0, None, 0, None, version))
+        return self._change(build_enqueue_call(task, args, {}, 0, None, 0, None, _declare(version)))
 
     def publish(self, value, version=None):
         """Return a broadcast as the log has it."""
@@ -84,4 +84,6 @@ class Senders(Cluster):
 
 
 def _declare(version):
+    if isinstance(version, Versions):
+        return version
     return UNDECLARED if version is None else Versions(version, version)

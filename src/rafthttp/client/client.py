@@ -290,8 +290,8 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        version = self.internals.settings.versions.oldest
-        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
+        versions = self.internals.settings.find_message_versions()
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, versions)
         return send_task(self.internals.ask, call)
 
     def cancel_task(self, task: Callable[..., Any] | str, /, *, key: str | int | UUID) -> bool:
@@ -303,7 +303,7 @@ class Client(_BaseClient[ClientInternals]):
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         with tracing.send_span("publish"):
             return self.internals.ask(
-                build_publish_call(topic, value, self.internals.settings.versions)
+                build_publish_call(topic, value, self.internals.settings.find_message_versions())
             )
 
     @overload
@@ -467,8 +467,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        version = self.internals.settings.versions.oldest
-        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, version)
+        versions = self.internals.settings.find_message_versions()
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires, versions)
         return await send_task_on_loop(self.internals.ask, call)
 
     async def cancel_task(
@@ -482,7 +482,7 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         with tracing.send_span("publish"):
             return await self.internals.ask(
-                build_publish_call(topic, value, self.internals.settings.versions)
+                build_publish_call(topic, value, self.internals.settings.find_message_versions())
             )
 
     @overload

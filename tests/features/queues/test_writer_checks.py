@@ -6,6 +6,8 @@ from harness.state.converted_shops import Price, shop_of
 from harness.state.senders import Senders
 from rafthttp import PausedError, VersionError
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.state.machine import NoState
+from rafthttp.state.sessions.client_versions import Versions
 
 pytestmark = pytest.mark.slow
 
@@ -56,3 +58,23 @@ def test_a_task_without_arguments_needs_no_version():
     assert members.release(shop_of(Price, 2)) == []
 
     assert members.enqueue("rebuild") == 1
+
+
+@every_message
+def test_the_class_that_a_client_has_imported_can_refuse_its_message_and_admits_none(send):
+    imported = Versions(2, 0)
+    members = Senders(shop_of(int))
+    with pytest.raises(PausedError, match="needs version 2, and version 1 is still active"):
+        send(members, imported)
+
+    assert members.release(shop_of(int, 2)) == []
+    assert send(members, imported)
+
+    assert members.release(shop_of(Price, 3)) == []
+    with pytest.raises(VersionError, match="names no version"):
+        send(members, Versions(3, 0))
+
+
+@every_message
+def test_a_cluster_without_a_class_ignores_what_a_client_has_imported(send):
+    assert send(Senders(NoState), Versions(2, 0))

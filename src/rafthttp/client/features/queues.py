@@ -76,7 +76,7 @@ def get_listener_loop(client: _QueueClient, *, blocks: bool) -> ListenerLoop:
         return run(lambda _sender: work())
 
     listeners = _get_queues(background).listeners
-    versions = client.internals.settings.versions
+    versions = client.internals.settings.find_message_versions()
     return ListenerLoop(
         listeners, background.post, run_on_thread, background.sender.timeout, versions
     )

@@ -24,7 +24,7 @@ from rafthttp.features.queues.records import BODY_SIZE_BYTES_MAX
 from rafthttp.features.queues.ring import Broadcast
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.subscription import TOPIC_PREFIX
-from rafthttp.features.queues.task_versions import Age, add_age, read_age, remove_age
+from rafthttp.features.queues.task_versions import Age, add_age, read_writer, remove_age
 from rafthttp.raft.errors import PausedError
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.machine import NoState
@@ -82,13 +82,14 @@ class WriterChecks:
         if not has_arguments(bare):
             return body
         active = self._active
-        if version := read_age(body).version:
-            self._check(Versions(version, version), active.floor)
-            return add_age(bare, Age(version, is_exact=True))
+        writer = read_writer(body)
+        if writer.is_declared:
+            self._check(writer, active.floor)
+            return add_age(bare, Age(writer.version, is_exact=True))
         floor = find_floor(active.task_marks.get(task, {}), self._state.task_marks.get(task, {}))
-        self._check(UNDECLARED, max(active.floor, floor))
+        self._check(writer, max(active.floor, floor))
         if active.converted or active.retyped:  # under raft-http 0.12, whose old clients go on
-            return body
+            return bare
         return add_age(bare, Age(active.version, is_exact=True))
 
     def _admit_broadcast(self, body: bytes) -> bytes:
@@ -98,14 +99,16 @@ class WriterChecks:
         bare = remove_publisher(body)
         if not bare.startswith(_ARRAY_OF_FOUR):
             return body
-        if versions == UNDECLARED:
+        if not versions.is_declared:
             versions = Versions(1, active.version)
         return add_publisher(bare, Publisher(versions, has_converted or active.floor > 0))
 
     def _check(self, writer: Versions, floor: int) -> None:
-        check_versions(writer, self._active.version, floor)
         has_versions = not isinstance(self._fsm.application, NoState)
-        if writer == UNDECLARED and has_versions and self._fsm.is_paused:
+        if not (has_versions or writer.is_declared):
+            writer = UNDECLARED  # what its program has imported belongs to another cluster
+        check_versions(writer, self._active.version, floor)
+        if not writer.is_declared and has_versions and self._fsm.is_paused:
             raise PausedError(
                 "the application is paused for a release, and this client may have the old code or"
                 f" the new. Nothing was done. {DECLARE_VERSION}"
@@ -122,7 +125,7 @@ class WriterChecks:
                 return False
             versions, has_converted = read_publisher(body) or Publisher()
             if not floor:  # a subscriber with the new code could not tell that it is of the old
-                return versions == UNDECLARED
+                return not versions.is_declared
             return not has_converted or versions.version < floor
 
         return [

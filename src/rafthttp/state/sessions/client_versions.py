@@ -17,12 +17,26 @@ DECLARE_VERSION: Final = (
     " Client(version=Shop.version)"
 )
 
+WHY_NEEDED: Final = (
+    "Its program has imported a state machine of that version. If that class is not the one of this"
+    " cluster, give the client `version=`"
+)
+
 
 class Versions(NamedTuple):
-    """The lowest and the highest version whose values a program shares."""
+    """The lowest and the highest version whose values a program shares.
+
+    A program that declares none has the `version` 0. Its `oldest` is then the lowest version that
+    the state machines in its process allow, or 0 (`imported_classes`).
+    """
 
     oldest: int
     version: int
+
+    @property
+    def is_declared(self) -> bool:
+        """Whether the program has said which version it has."""
+        return self.version > 0
 
 
 UNDECLARED: Final = Versions(0, 0)
@@ -34,7 +48,7 @@ def check_versions(client: Versions, active_version: int, floor: int) -> None:
     """Raise if the values of a client may mean something else than those of the active release.
 
     Args:
-        client: its versions, or `UNDECLARED`.
+        client: its versions.
         active_version: of the application.
         floor: the last version that has converted values, or 0.
 
@@ -42,7 +56,7 @@ def check_versions(client: Versions, active_version: int, floor: int) -> None:
         VersionError: the client may be from before that conversion.
         PausedError: its release is not active yet.
     """
-    if client == UNDECLARED and floor:
+    if not client.is_declared and floor:
         raise outdated_error(
             f"version {floor} has converted values, and this client names no version."
             f" {DECLARE_VERSION}. One of raft-http 0.12 needs an upgrade"
@@ -56,6 +70,7 @@ def check_versions(client: Versions, active_version: int, floor: int) -> None:
         raise PausedError(
             f"this client needs version {client.oldest}, and version {active_version} is still"
             " active. Nothing was done. Try again once `rafthttp release wait` has returned"
+            + ("" if client.is_declared else f". {WHY_NEEDED}")
         )
 
 

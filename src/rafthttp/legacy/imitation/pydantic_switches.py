@@ -195,11 +195,6 @@ class _ModelMethod:
 _SWITCHES: Final = {_VALIDATOR: _ValidatorSwitch, _SERIALIZER: _SerializerSwitch}
 
 
-def find_validating_classes(kind: type) -> list[type]:
-    """Return the classes of pydantic that validate objects of a class, which may be among them."""
-    return [outer for outer in _list_classes() if kind in _find_inner_classes(outer)]
-
-
 def _find_inner_classes(kind: type) -> Collection[type]:
     if _VALIDATOR not in vars(kind):
         return ()

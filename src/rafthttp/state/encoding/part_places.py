@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from rafthttp.state.encoding.definition import Definition
-from rafthttp.state.encoding.methods import RETURN, Method
+from rafthttp.state.encoding.methods import Method
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import CLASS, LITERAL, Shape
 from rafthttp.state.values.annotations.names import FIELDS, owner_of_command
@@ -26,9 +25,6 @@ class Place(NamedTuple):
 
     def __str__(self) -> str:
         return f"{getattr(self.holder, '__name__', self.holder)}.{self.name}"
-
-
-PlaceSet: TypeAlias = frozenset[Place]
 
 
 class PlaceFinder:
@@ -52,46 +48,12 @@ class PlaceFinder:
             place for place, part in self.parts.items() if part.marks.conversion is not None
         )
         self._searches: dict[type, ObjectSearch] = {}
-        self._selections: dict[tuple[PlaceSet, str, bool], PlaceSet] = {}
 
-    def in_arguments(self, places: PlaceSet, method: Method) -> PlaceSet:
-        """Return those of some places that the annotations allow in a method's arguments."""
-        return self._select(places, method, is_result=False)
-
-    def in_result(self, places: PlaceSet, method: Method) -> PlaceSet:
-        """Return those of some places that the annotations allow in a method's result."""
-        return self._select(places, method, is_result=True)
-
-    def is_in(self, place: Place, method: Method, values: Mapping[str, Any]) -> bool:
-        """Return whether arguments or a result have a place, or an object of its class."""
+    def may_be_in(self, place: Place, method: Method) -> bool:
+        """Return whether the annotations allow a place in a method's arguments or its result."""
         if isinstance(place.holder, str):
-            return place.holder == owner_of_command(method.name) and place.name in values
-        typed = method.typed()
-        roots = [(typed[name].kind, value) for name, value in values.items() if name in typed]
-        return any(self._search_for(place.holder).find(roots))
-
-    def values_at(self, place: Place, method: Method, values: Mapping[str, Any]) -> list[Any]:
-        """Return what arguments or a result have in one of the places that they can have."""
-        if isinstance(place.holder, str):
-            return [values.get(place.name)]
-        typed = method.typed()
-        search = self._search_for(place.holder)
-        found = search.find((typed[name].kind, value) for name, value in values.items())
-        return [search.part_of(kind, holder, place.name) for kind, holder in found]
-
-    def _select(self, places: PlaceSet, method: Method, *, is_result: bool) -> PlaceSet:
-        key = (places, method.name, is_result)
-        if key not in self._selections:
-            self._selections[key] = frozenset(
-                place for place in places if self._may_be_in(place, method, is_result=is_result)
-            )
-        return self._selections[key]
-
-    def _may_be_in(self, place: Place, method: Method, *, is_result: bool) -> bool:
-        if isinstance(place.holder, str):
-            is_own = place.holder == owner_of_command(method.name)
-            return is_own and (place.name == RETURN) == is_result
-        kinds = [method.result] if is_result else [part.kind for part in method.arguments.values()]
+            return place.holder == owner_of_command(method.name)
+        kinds = [method.result, *(part.kind for part in method.arguments.values())]
         return any(map(self._search_for(place.holder).may_hold, kinds))
 
     def _search_for(self, kind: type) -> ObjectSearch:

@@ -67,6 +67,30 @@ def test_the_version_of_a_task_lets_its_unmarked_values_pass():
     assert members.read_tasks(task) == [(7, Decimal("4.5"))]
 
 
+def test_the_version_of_a_task_does_not_vouch_for_a_later_release():
+    members = with_task(450)
+    assert members.release(shop_of(Price, 2), make_task(int, version=2)) == []
+
+    (fault,) = members.release(shop_of(Text, 3), make_task(int, version=2))
+
+    assert "version 3 may have changed the meaning of value" in fault
+
+
+def test_an_attribute_that_a_later_release_converts_is_in_doubt_for_the_earlier_one():
+    def order(price, weight):
+        return make_dataclass("Order", [("price", price), ("weight", weight)])
+
+    first = order(int, int)
+    members = with_task(first(450, 2), kind=first)
+    second = order(Price, int)
+    assert members.release(shop_of(second, 2), make_task(second)) == []
+    third = order(Price, Annotated[int, Was(int, convert=to_mills, version=3)])
+
+    (fault,) = members.release(shop_of(third, 3), make_task(third))
+
+    assert "version 2 may have changed the meaning of Order.weight" in fault
+
+
 def test_the_trial_names_every_parameter_for_which_the_tasks_version_would_vouch():
     def bill(tag: str, amount: Decimal): ...
 

@@ -118,6 +118,15 @@ def test_a_deleted_converter_of_a_unit_keeps_earlier_data_from_opening(kind):
         take(shop_of(int), shop_of(kind, 3, migrated=2))
 
 
+def test_that_also_holds_a_release_later():
+    members = in_seconds()
+    members.deploy(shop_of(unit(to_seconds, 2), 3))
+    members.activate()
+
+    with pytest.raises(ReplicaFailedError, match=r"to_seconds\(\) .* is missing.*migrated=2"):
+        members.deploy(shop_of(int, 3))
+
+
 def test_a_replay_without_that_converter_stops_at_its_activation():
     members = Members(shop_of(int))
     members.deploy(shop_of(unit(to_seconds, 2), 2))

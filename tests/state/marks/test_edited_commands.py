@@ -84,6 +84,22 @@ NEW_ARGUMENT = [
 ]
 LIMIT = [("LIMIT = 5", "LIMIT = 6")]
 TAX = [("price * 2", "price * 3")]
+AS_MODEL = [("@dataclass\nclass Order:", "import pydantic\nclass Order(pydantic.BaseModel):")]
+CAPPED = [("price=price", "price=min(price, 9)")]
+
+
+def add_to_order(*lines):
+    return [("    def with_tax", "".join(f"    {line}\n" for line in lines) + "    def with_tax")]
+
+
+def validator(attribute):
+    decorators = (f"@pydantic.field_validator('{attribute}')", "@classmethod")
+    return add_to_order(*decorators, "def rounded(cls, value): return value // 2 * 2")
+
+
+def price_of(annotation):
+    return [("    price: int\n", f"    price: {annotation}\n")]
+
 
 NO_EDITS = {
     "a comment": [("        self.check(1)", "        # why\n        self.check(1)")],
@@ -159,7 +175,7 @@ def release(tmp_path, monkeypatch):
     def load(*replacements):
         package = tmp_path / f"edited_shop{next(numbers)}"
         package.mkdir()
-        files = {"__init__": "", "models": MODELS, "shop": SHOP}
+        files = {"__init__": "", "models": MODELS, "moved": MODELS, "shop": SHOP}
         for old, new in replacements:
             assert any(old in text for text in files.values()), old
             files = {name: text.replace(old, new) for name, text in files.items()}
@@ -197,19 +213,149 @@ def test_an_edit_under_the_same_version_replays_nothing_and_is_named(release, ch
     assert "`version = 2` without `oldest`" in str(raised.value)
 
 
-def test_the_validator_of_a_model_that_a_command_builds_counts(release):
-    as_model = [
-        ("@dataclass\nclass Order:", "import pydantic\nclass Order(pydantic.BaseModel):"),
-        (
-            "    def with_tax",
+SETTINGS = [
+    ("LIMIT = 5", "class Settings:\n    limit: int = 5\nsettings = Settings()"),
+    ("< LIMIT", "< settings.limit"),
+    ("get(self)", "get(self, limit: int)"),
+]
+WITH_MODULE = [
+    ("from PACKAGE.models import Order", "from PACKAGE import models, moved"),
+    ("str, Order]", "str, models.Order]"),
+    ("= Order(", "= models.Order("),
+]
+TWO_HELPERS = [
+    ("LIMIT = 5", "LIMIT = 5\ndef up(n): return n + 1\ndef down(n): return n - 1"),
+    ("price=price", "price=up(down(price))"),
+]
+IN_MIXIN = [
+    ("class Shop(", "class Base:\n    def fee(self): return 0\n\nclass Shop(Base, "),
+    ("with_tax()\n", "with_tax() + self.fee()\n"),
+]
+
+# Each has the changes that both releases have, those of the second, and the piece to be named.
+FURTHER_CHANGES = {
+    "an edited validator": (AS_MODEL + validator("price"), [("// 2 * 2", "// 3 * 3")], "rounded"),
+    "a new validator": (AS_MODEL, validator("price"), "rounded"),
+    "the validator of a new attribute": (
+        AS_MODEL,
+        [*validator("tip"), ('    fax: str = ""\n', '    fax: str = ""\n    tip: int = 0\n')],
+        None,
+    ),
+    "a new hook": (AS_MODEL, add_to_order("def model_post_init(self, _): ..."), "model_post_init"),
+    "a new hook of a dataclass": (
+        [],
+        add_to_order("def __post_init__(self): ..."),
+        "__post_init__",
+    ),
+    "the hook of a new class": (
+        [],
+        [
             (
-                "    @pydantic.field_validator('price')\n    @classmethod\n"
-                "    def rounded(cls, price):\n        return price // 2 * 2\n    def with_tax"
+                "class Shop(",
+                "from dataclasses import dataclass\n@dataclass\nclass Tag:\nclass Shop(",
             ),
-        ),
-    ]
-    with pytest.raises(ReplicaFailedError, match="in `rounded`"):
-        replay_with(release(*as_model), release(*as_model, ("// 2 * 2", "// 3 * 3")))
+            (
+                "class Tag:",
+                "class Tag:\n    def __post_init__(self): ...",
+            ),
+            ("    total: int\n", "    total: int\n    tags: list[Tag]\n"),
+        ],
+        None,
+    ),
+    "a new limit": (AS_MODEL, price_of("int = pydantic.Field(le=9)"), "price"),
+    "a tighter limit": (
+        AS_MODEL + price_of("Annotated[int, pydantic.Field(le=9)]"),
+        [("le=9", "le=3")],
+        "price",
+    ),
+    "a description beside a limit": (
+        AS_MODEL + price_of("Annotated[int, pydantic.Field(le=9)]"),
+        [("le=9", "le=9, description='in cents'")],
+        None,
+    ),
+    "a validator in an annotation": (
+        [
+            *AS_MODEL,
+            ("import pydantic", "import pydantic\ndef even(n): return n // 2 * 2"),
+            *price_of("Annotated[int, pydantic.AfterValidator(even)]"),
+        ],
+        [("// 2 * 2", "// 3 * 3")],
+        "even",
+    ),
+    "an operator": (
+        [
+            *add_to_order("def __radd__(self, total): return total + self.price + 4"),
+            ("order.with_tax()", "order"),
+        ],
+        [("price + 4", "price + 5")],
+        "__radd__",
+    ),
+    "an override": (
+        IN_MIXIN,
+        [("    def check", "    def fee(self): return 1\n    def check")],
+        "fee",
+    ),
+    "a second assignment": ([], [("LIMIT = 5", "LIMIT = 5\nLIMIT += 1")], "LIMIT"),
+    "two helpers that swap their bodies": (
+        TWO_HELPERS,
+        [("n + 1\ndef down(n): return n - 1", "n - 1\ndef down(n): return n + 1")],
+        "down",
+    ),
+    "a setting with the name of an argument": (SETTINGS, [("int = 5", "int = 6")], "limit"),
+    "an argument with the name of a setting": (SETTINGS[:2], SETTINGS[2:], None),
+    "a class that moves, and is named by its module": (
+        WITH_MODULE,
+        [("models.Order", "moved.Order")],
+        None,
+    ),
+    "a renamed variable": (
+        [],
+        [("order = O", "new = O"), ("order.", "new."), ("= order", "= new")],
+        None,
+    ),
+    "another function beside a rename": (CAPPED, [*RENAMED_FIELD, ("min(", "max(")], "place"),
+    "another function beside a new argument": (
+        CAPPED,
+        [*NEW_ARGUMENT, ("min(", "max(")],
+        "place",
+    ),
+    "another text beside a rename": ([], [*RENAMED_FIELD, ('"none"', '"unknown"')], "place"),
+    "a number beside a removal": (CAPPED, [*REMOVED_ATTRIBUTE, (", 9)", ", 3)")], "place"),
+    "a removed attribute in a call": (
+        [("price=price", "price=price, fax=name")],
+        [*REMOVED_ATTRIBUTE, (", fax=name", "")],
+        None,
+    ),
+    "a renamed attribute in a pattern": (
+        [
+            (
+                "        order.fax",
+                "        match order:\n            case Order(price=0): return\n        order.fax",
+            )
+        ],
+        [*NO_EDITS["a renamed attribute"], ("(price=0", "(cost=0")],
+        None,
+    ),
+    "a parameter that only a helper gains": ([], NEW_ARGUMENT[2:], "check"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("both", "second", "piece"), FURTHER_CHANGES.values(), ids=FURTHER_CHANGES)
+def test_code_that_a_command_runs_counts_and_other_code_does_not(release, both, second, piece):
+    first, changed = release(*both), release(*both, *second)
+    if piece is None:
+        assert replay_with(first, changed).total == 8
+    else:
+        place = ", but" if piece == "place" else f" in `{piece}`"
+        with pytest.raises(ReplicaFailedError, match=f"has changed{place}"):
+            replay_with(first, changed)
+
+
+def test_the_advice_keeps_an_oldest_that_is_lower_than_the_version(release):
+    declared = ("    total: int\n", "    total: int\n    version = 2\n    oldest = 1\n")
+    with pytest.raises(ReplicaFailedError, match="`version = 3` and `oldest = 1`"):
+        replay_with(release(declared), release(declared, *TAX))
 
 
 def test_an_edit_that_is_declared_to_do_the_same_rolls(release):

@@ -4,17 +4,15 @@ import ast
 
 import pytest
 
-from rafthttp.state.source.command_code import Piece, list_parameters, list_statements, shape_of
 from rafthttp.state.source.new_parameters import only_uses_new_parameters
+from rafthttp.state.source.pieces import describe
 
 
 def is_needed(before, now):
     """Compare two bodies. The second function has the further parameters `count` and `note`."""
     earlier = ast.parse(f"def add(self, name, price):\n {before}").body[0]
     present = ast.parse(f"def add(self, name, price, count=1, *, note=''):\n {now}").body[0]
-    statements = [(shape_of(one.syntax), one.parameters) for one in list_statements(earlier)]
-    piece = Piece("add", "", "", [], list_parameters(earlier), statements, [])
-    return only_uses_new_parameters(piece, present, [])
+    return only_uses_new_parameters(describe(earlier, {}), present, [])
 
 
 @pytest.mark.parametrize(

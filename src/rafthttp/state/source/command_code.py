@@ -8,119 +8,140 @@ from __future__ import annotations
 
 import ast
 import copy
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from types import ModuleType
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
+from rafthttp.state.source.files import Namespace, is_of_application
+from rafthttp.state.source.pieces import Function, Piece, describe, list_local_names, name_of
 from rafthttp.state.source.scopes import Scope
-from rafthttp.state.source.syntax import checksum_of
 from rafthttp.state.source.used_code import UsedCode
 
 _OWN_DECORATORS: Final = frozenset({"command", "query", "migration"})
-_AFTER_INIT: Final = ("model_post_init", "__attrs_post_init__")
-_BLOCKS: Final = ("body", "handlers", "cases", "orelse", "finalbody")
+_BUILDING: Final = frozenset(
+    {"__init__", "__post_init__", "__attrs_post_init__", "model_post_init"}
+)
+_OPERATORS: Final = (
+    *("__eq__", "__lt__", "__le__", "__gt__", "__ge__", "__neg__"),
+    *(f"__{side}{name}__" for name in ("add", "sub", "mul", "truediv") for side in ("", "r", "i")),
+)
+_CHECKING_KEYWORDS: Final = frozenset(
+    {"gt", "ge", "lt", "le", "multiple_of", "max_digits", "decimal_places"}
+    | {"min_length", "max_length", "pattern", "strict", "validator", "converter"}
+    | {"strip_whitespace", "to_lower", "to_upper"}
+    | {"str_strip_whitespace", "str_to_lower", "str_to_upper"}
+)
+"""With these keywords, a declaration lets pydantic or attrs refuse or change a value."""
 _SELF: Final = "self."
 """Stands before a name that the code has looked up on the state machine itself."""
 
 
-class Piece(msgspec.Struct, array_like=True):
-    """A function or an assignment that commands use. Clusters store it.
+class FoundPiece(NamedTuple):
+    """A piece of this program, with what only its source shows.
 
     Attributes:
-        name: that it defines. A command has its name in the log.
-        checksum: of its source.
-        shape: a checksum that ignores all names, so that no rename changes it.
-        declared: those of its names that belong to a field, an attribute, an argument, a command or
-            a class of the state.
-        parameters: their names, or None if it is no function.
-        statements: those of a function, each by its shape and the parameters that it depends on.
-        commands: that use it.
+        syntax: without what does not count.
+        holder: the name of the class that defines it, or None for a module.
+        builds_objects: whether it runs without being named, when an object of that class is built.
     """
 
-    name: str
-    checksum: str
-    shape: str
-    declared: list[str]
-    parameters: list[str] | None
-    statements: list[tuple[str, list[str]]]
-    commands: list[str]
-
-
-class Statement(NamedTuple):
-    """One statement of a function.
-
-    Attributes:
-        syntax: without its body, if it has one.
-        parameters: those that decide what it does, or whether it runs.
-        origins: for each variable in it, the parameters that this depends on.
-    """
-
+    piece: Piece
     syntax: ast.AST
-    parameters: list[str]
-    origins: dict[str, set[str]]
+    holder: str | None
+    builds_objects: bool
 
 
-def list_pieces(
-    machine: type,
-    commands: dict[str, Callable[..., Any]],
-    classes: Iterable[type],
-    declared: Collection[str],
-) -> list[tuple[Piece, ast.AST]]:
-    """Return the pieces of some commands with their syntax, or raise `NoSourceError`.
+class CommandSource(NamedTuple):
+    """The pieces of a program, and the names of the application's classes that they use."""
+
+    found: list[FoundPiece]
+    class_names: set[str]
+
+
+def read_commands(
+    machine: type, commands: dict[str, Callable[..., Any]], classes: Iterable[type]
+) -> CommandSource:
+    """Return the source of some commands, or raise `NoSourceError`.
 
     Args:
         machine: the class of the state machine.
         commands: the functions, by their names in the log.
         classes: whose objects are in the state, or in arguments.
-        declared: see `Piece`.
     """
-    code = _CommandCode(machine, [machine, *classes], declared)
+    code = _CommandCode(machine, [machine, *classes])
     log_names = {function.__name__: name for name, function in commands.items()}
-    pieces: dict[ast.AST, Piece] = {}
+    found: dict[ast.AST, FoundPiece] = {}
     for name, function in commands.items():
         for node in code.collect_for(function):
-            if node not in pieces:
-                pieces[node] = _describe(node, declared, log_names)
-            pieces[node].commands.append(name)
-    pairs = [(piece, node) for node, piece in pieces.items()]
-    return sorted(pairs, key=lambda pair: (pair[0].name, pair[0].checksum, pair[0].commands))
+            if node not in found:
+                found[node] = code.describe(node, log_names)
+            found[node].piece.commands.append(name)
+    ordered = sorted(
+        found.values(), key=lambda one: (one.piece.name, one.piece.checksum, one.piece.commands)
+    )
+    return CommandSource(ordered, code.class_names)
 
 
 class _CommandCode(UsedCode):
     """Collects the statements of one command after another, and reads each module once."""
 
-    def __init__(self, machine: type, kinds: list[type], declared: Collection[str]) -> None:
+    def __init__(self, machine: type, kinds: list[type]) -> None:
         super().__init__(machine)
         self._kinds = kinds
-        self._class_names = {kind.__name__ for kind in kinds}
-        self._declared = declared
+        self._bases_by_kind: dict[str, set[str]] = {}
+        for kind in kinds:
+            bases = self._bases_by_kind.setdefault(kind.__name__, set())
+            bases.update(base.__name__ for base in kind.__mro__)
+        self._stored_classes = set().union(*self._bases_by_kind.values())
+        self.class_names = set(self._bases_by_kind)
         self._stripped: dict[ast.AST, ast.AST] = {}
+        self._scopes: dict[ast.AST, Scope] = {}
+        """Where each stripped statement stands."""
+        self._checks: dict[ast.AST, ast.AST | None] = {}
+        """By the declaration of an attribute, the result of `_extract_checks`."""
+        self._building: set[ast.AST] = set()
 
     def collect_for(self, function: Callable[..., Any]) -> set[ast.AST]:
         self.clear()
+        self._attributes.update(_OPERATORS)
         for kind in self._kinds:
             self.add_class(kind, [])
         self.add_function(function)
         return self.collect()
 
+    def describe(self, node: ast.AST, log_names: dict[str, str]) -> FoundPiece:
+        scope = self._scopes[node]
+        holder = scope.node.name if isinstance(scope.node, ast.ClassDef) else None
+        builds_objects = node in self._building or name_of(node) in _BUILDING
+        modules = _ModuleStripper(scope.module, list_local_names(node), self._machine)
+        syntax = modules.visit(copy.deepcopy(node))
+        return FoundPiece(describe(syntax, log_names), syntax, holder, builds_objects)
+
     def _add(self, scope: Scope, node: ast.AST) -> None:
-        is_declaration = (
-            isinstance(scope.node, ast.ClassDef)
-            and isinstance(node, ast.AnnAssign)
-            and (node.value is None or _name_of(node) in self._declared)
-        )
         # A call such as `NamedTuple(…)` declares a class, too.
-        is_class = isinstance(node, ast.Assign) and _name_of(node) in self._class_names
-        if is_declaration or is_class or _is_task(node):
-            return
+        is_class = isinstance(node, ast.Assign) and name_of(node) in self._bases_by_kind
+        if not (is_class or self._is_declaration(scope, node) or _is_task(node)):
+            self._add_statement(scope, node)
+
+    def _is_declaration(self, scope: Scope, node: ast.AST) -> bool:
+        """Return whether a statement has no value, or one that the description of a class has."""
+        if not isinstance(node, ast.AnnAssign):
+            return False
+        is_stored = getattr(scope.node, "name", None) in self._stored_classes
+        is_constant = "ClassVar" in ast.unparse(node.annotation)
+        return node.value is None or (is_stored and not is_constant)
+
+    def _add_statement(self, scope: Scope, node: ast.AST) -> ast.AST:
+        """Add a statement and all that it names, and return it without what does not count."""
         if node not in self._stripped:
             self._stripped[node] = _Stripper().visit(copy.deepcopy(node))
         stripped = self._stripped[node]
+        if stripped in self._nodes:
+            return stripped
         if not isinstance(node, ast.expr):  # a base class only leads to further methods
             self._nodes.add(stripped)
-        is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        local_names = _list_local_names(stripped) if is_function else set()
+            self._scopes[stripped] = scope
+        local_names = list_local_names(stripped) if isinstance(node, Function) else set()
         for inner in _walk_without_tasks(stripped):
             if isinstance(inner, ast.Attribute):
                 self._attributes.add(inner.attr)
@@ -128,27 +149,30 @@ class _CommandCode(UsedCode):
                     self._names += [(one, _SELF + inner.attr) for one in self._holders.values()]
             elif isinstance(inner, ast.Name) and inner.id not in local_names:
                 self._look_up(scope, inner.id)
-            if (
-                isinstance(inner, ast.Name | ast.Attribute)
-                and _last_name(inner) in self._class_names
-            ):
+            if isinstance(inner, ast.Name | ast.Attribute) and not isinstance(node, ast.expr):
                 self._add_validators(_last_name(inner))
+        return stripped
 
     def _add_validators(self, class_name: str) -> None:
-        """Add what pydantic or attrs call when a command builds an object of a class."""
-        kinds = [kind for kind in self._kinds if kind.__name__ == class_name]
-        bases = {base.__name__ for kind in kinds for base in kind.__mro__}
-        for holder in self._holders.values():
-            if getattr(holder.node, "name", None) in bases:
-                self._names += [
-                    (holder, name)
-                    for name, nodes in holder.bindings.items()
-                    if name in _AFTER_INIT or any(map(_is_validator, nodes))
-                ]
+        """Add what pydantic or attrs do when a command builds an object of a stored class."""
+        bases = self._bases_by_kind.get(class_name, ())
+        for holder in list(self._holders.values()) if bases else ():
+            if getattr(holder.node, "name", None) not in bases:
+                continue
+            for name, nodes in holder.bindings.items():
+                for node in nodes:
+                    if node not in self._checks:
+                        is_called = name in _BUILDING or _is_validator(node)
+                        self._checks[node] = node if is_called else _extract_checks(node)
+                    if (check := self._checks[node]) is not None:
+                        self._building.add(self._add_statement(holder, check))
 
     def _follow(self, scope: Scope, name: str) -> None:
+        nodes = scope.bindings.get(name, ())
+        if any(isinstance(node, ast.ClassDef) for node in nodes):
+            self.class_names.add(name)
         # `orders.get(…)` calls no query `get`.
-        if not any(map(_has_own_decorator, scope.bindings.get(name, ()))):
+        if not any(map(_has_own_decorator, nodes)):
             super()._follow(scope, name.removeprefix(_SELF))
 
 
@@ -173,89 +197,43 @@ class _Stripper(ast.NodeTransformer):
         return None
 
 
-def _describe(node: ast.AST, declared: Collection[str], log_names: dict[str, str]) -> Piece:
-    name = _name_of(node)
-    unnamed = copy.deepcopy(node)
-    parameters = None
-    statements = []
-    if isinstance(unnamed, ast.FunctionDef | ast.AsyncFunctionDef):
-        unnamed.name = ""
-        parameters = list_parameters(unnamed)
-        statements = [(shape_of(one.syntax), one.parameters) for one in list_statements(unnamed)]
-        if name in log_names:  # the description has the arguments of a command
-            name = log_names[name]
-            del unnamed.args
-    checksum = checksum_of(unnamed)
-    names = _erase_names(unnamed)
-    own_declared = sorted(one for one in names if one in declared)
-    return Piece(name, checksum, checksum_of(unnamed), own_declared, parameters, statements, [])
+class _ModuleStripper(ast.NodeTransformer):
+    """Turns `models.Order` into `Order`, so that a class or a helper can move."""
+
+    def __init__(self, module: Namespace, local_names: set[str], machine: type) -> None:
+        self._module = module
+        self._local_names = local_names
+        self._machine = machine
+
+    def visit_Attribute(self, node: ast.Attribute) -> ast.AST:
+        if self._find_module(node.value):
+            return ast.Name(node.attr, node.ctx)
+        return self.generic_visit(node)
+
+    def _find_module(self, node: ast.expr) -> Namespace:
+        """Return the global names of the application's module that an expression is, or none."""
+        if isinstance(node, ast.Attribute):
+            value = self._find_module(node.value).get(node.attr)
+        elif isinstance(node, ast.Name) and node.id not in self._local_names:
+            value = self._module.get(node.id)
+        else:
+            return {}
+        is_module = type(value) is ModuleType and is_of_application(vars(value), self._machine)
+        return vars(value) if is_module else {}
 
 
-def list_parameters(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
-    """Return the names of a function's parameters."""
-    return [inner.arg for inner in ast.walk(function.args) if isinstance(inner, ast.arg)]
-
-
-def list_statements(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[Statement]:
-    """Take a copy of a function apart into its statements."""
-    origins = {parameter: {parameter} for parameter in list_parameters(function)}
-    return list(_split_block(copy.deepcopy(function.body), origins, set()))
-
-
-def _split_block(
-    block: list[Any], origins: dict[str, set[str]], conditions: set[str]
-) -> Iterator[Statement]:
-    """Yield the statements of a block, and those in their bodies.
-
-    Args:
-        block: its statements, or the clauses of a `try` or a `match`.
-        origins: for each variable, the parameters that it depends on. This adds to it.
-        conditions: the parameters that decide whether the block runs.
-    """
-    for statement in block:
-        if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
-            continue  # a docstring
-        inner_blocks = [vars(statement).pop(field, []) for field in _BLOCKS]
-        names = [one for one in ast.walk(statement) if isinstance(one, ast.Name)]
-        own_origins = {one.id: origins[one.id] for one in names if one.id in origins}
-        used = conditions.union(*own_origins.values())
-        for one in names:
-            if isinstance(one.ctx, ast.Store):
-                origins[one.id] = origins.get(one.id, set()) | used
-        yield Statement(statement, sorted(used), own_origins)
-        for inner_block in inner_blocks:
-            yield from _split_block(inner_block, origins, used)
-
-
-def shape_of(syntax: ast.AST) -> str:
-    """Return a checksum that ignores all names."""
-    unnamed = copy.deepcopy(syntax)
-    _erase_names(unnamed)
-    return checksum_of(unnamed)
-
-
-def _erase_names(node: ast.AST) -> set[str]:
-    """Replace each name in a statement, also in a text such as a key. Return the names."""
-    names = set()
-    for inner in ast.walk(node):
-        for field in ("id", "attr", "arg", "value"):
-            name = getattr(inner, field, None)
-            if isinstance(name, str) and name.isidentifier():
-                names.add(name)
-                setattr(inner, field, "_")
-    return names
-
-
-def _name_of(node: ast.AST) -> str:
-    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-        return node.name
-    return next((inner.id for inner in ast.walk(node) if isinstance(inner, ast.Name)), "")
-
-
-def _list_local_names(function: ast.AST) -> set[str]:
-    nodes = list(ast.walk(function))
-    stored = {one.id for one in nodes if isinstance(one, ast.Name) and type(one.ctx) is ast.Store}
-    return stored | {one.arg for one in nodes if isinstance(one, ast.arg)}
+def _extract_checks(declaration: ast.AST) -> ast.AST | None:
+    """Return the limits and validators in an attribute's declaration, as an assignment to it."""
+    if not isinstance(declaration, ast.AnnAssign | ast.Assign):
+        return None
+    calls = [node for node in ast.walk(declaration) if isinstance(node, ast.Call)]
+    validators: list[ast.expr] = [call for call in calls if _last_name(call).endswith("Validator")]
+    limits = [one for call in calls for one in call.keywords if one.arg in _CHECKING_KEYWORDS]
+    if not (validators or limits):
+        return None
+    limits.sort(key=lambda keyword: keyword.arg or "")
+    checks = ast.Call(ast.Constant(None), validators, limits)
+    return ast.Assign([ast.Name(name_of(declaration), ast.Store())], checks)
 
 
 def _walk_without_tasks(node: ast.AST) -> Iterator[ast.AST]:

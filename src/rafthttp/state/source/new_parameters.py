@@ -13,12 +13,13 @@ from collections.abc import Collection, Iterator
 from itertools import islice, product
 from typing import Any, Final
 
-from rafthttp.state.source.command_code import (
+from rafthttp.state.source.pieces import (
+    Function,
     Piece,
     Statement,
     list_parameters,
     list_statements,
-    shape_of,
+    outline_of,
 )
 
 _FORMS_MAX: Final = 256
@@ -26,7 +27,7 @@ _FORMS_MAX: Final = 256
 so such a statement may count as edited."""
 
 
-def list_new_defaults(function: ast.FunctionDef, earlier: Collection[str]) -> list[ast.expr]:
+def list_new_defaults(function: Function, earlier: Collection[str]) -> list[ast.expr]:
     """Return the defaults of a function's parameters that are not among the earlier ones."""
     declared = function.args
     by_position = [*declared.posonlyargs, *declared.args]
@@ -37,7 +38,7 @@ def list_new_defaults(function: ast.FunctionDef, earlier: Collection[str]) -> li
     return [default for one, default in pairs if default is not None and one.arg not in earlier]
 
 
-def only_uses_new_parameters(before: Piece, now: ast.FunctionDef, defaults: list[ast.expr]) -> bool:
+def only_uses_new_parameters(before: Piece, now: Function, defaults: list[ast.expr]) -> bool:
     """Return whether a function has more parameters, and is the earlier one without those.
 
     Args:
@@ -52,7 +53,7 @@ def only_uses_new_parameters(before: Piece, now: ast.FunctionDef, defaults: list
     changed: list[Statement] = []
     for statement in list_statements(now):
         if earlier.issuperset(statement.parameters):
-            missing[shape_of(statement.syntax)] -= 1
+            missing[outline_of(statement.syntax).shape] -= 1
         else:
             changed.append(statement)
     if min(missing.values(), default=0) < 0:  # a new statement needs no new parameter
@@ -62,7 +63,9 @@ def only_uses_new_parameters(before: Piece, now: ast.FunctionDef, defaults: list
     for statement in changed:
         names = {name for name, used in statement.origins.items() if not earlier.issuperset(used)}
         reduction = _Reduction(names, defaults, assigned)
-        missing.subtract({shape_of(form) for form in reduction.list_forms(statement.syntax)})
+        missing.subtract(
+            {outline_of(form).shape for form in reduction.list_forms(statement.syntax)}
+        )
         match statement.syntax:
             case ast.Assign(targets=[ast.Name(id=name)], value=value):
                 assigned[name] = reduction.list_forms(value)

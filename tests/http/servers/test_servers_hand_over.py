@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
-from collections.abc import AsyncGenerator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 
@@ -62,6 +62,24 @@ COMMANDS["uvicorn, lame duck"] = (partial(uvicorn_command, timeout_lame_duck=1),
 
 
 @asynccontextmanager
+async def event_stream(process: Served) -> AsyncGenerator[Callable[[], Awaitable[int]]]:
+    """Open the stream and read its first event. Yield the function that reads the next one."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", process.port)
+
+    async def event() -> int:
+        try:
+            data = await reader.readuntil(b">")
+        except asyncio.IncompleteReadError as error:
+            raise AssertionError(f"the event stream ended:\n{process.log.read_text()}") from error
+        return int(data.rpartition(b"<")[2][:-1])
+
+    with closing(writer):
+        writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert await event() == 1
+        yield event
+
+
+@asynccontextmanager
 async def followers(leader: int) -> AsyncGenerator[list[Node]]:
     async with AsyncExitStack() as stack:
         nodes: list[Node] = []
@@ -92,14 +110,11 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
     command, application = COMMANDS[server]
 
     async def main(process: Served) -> None:
-        reader, writer = await asyncio.open_connection("127.0.0.1", process.port)
-        writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n")
-
-        async def event() -> int:
-            return int((await reader.readuntil(b">")).rpartition(b"<")[2][:-1])
-
-        assert await event() == 1
-        async with followers(process.port) as nodes, writing_without_failure(nodes):
+        async with (
+            event_stream(process) as event,
+            followers(process.port) as nodes,
+            writing_without_failure(nodes),
+        ):
             process.process.send_signal(signal.SIGTERM)
 
             def leads() -> bool:
@@ -114,7 +129,6 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
             # Read now: hypercorn logs a traceback of its own when its grace period is over.
             log = process.log.read_text()
             assert "Traceback" not in log, log
-        writer.close()
 
     (port,) = free_ports(1)
     source = LEADER.replace("PORT", str(port)).replace("APPLICATION", application)

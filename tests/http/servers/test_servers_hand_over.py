@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -23,21 +24,30 @@ from harness.servers.table import SERVERS, uvicorn_command
 from harness.servers.web_servers import Served, served
 from harness.servers.writers import writing_without_failure
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import Node
+from rafthttp import Config, Node
 from rafthttp.http import Listener
 from rafthttp.http.incoming import calls as call_server
 from rafthttp.member.forwarding import streams as call_client
 
 pytestmark = pytest.mark.process
 
+# With the default lease, a pause of 0.5 s in this process deposes the leader. Its pending write
+# then fails, which ends the event stream. `STABLE_LEADER` is too slow: the leader may learn of its
+# successor only at its next heartbeat, and hypercorn waits only 2 s for the stream.
+TIMEOUTS: dict[str, Any] = {
+    "heartbeat_timeout": 3,
+    "election_timeout": 3,
+    "leader_lease_timeout": 3,
+}
 LEADER = """
 import asyncio, sys
-from rafthttp import Node
+from rafthttp import Config, Node
 from harness.raft.memory_cluster import Recorder
 from harness.servers import applications
 from harness.servers.in_memory import in_memory
 
-node = Node(Recorder(), **in_memory(1, ["127.0.0.1:PORT", "127.0.0.1:1"]))
+config = Config(**TIMEOUTS)
+node = Node(Recorder(), config=config, **in_memory(1, ["127.0.0.1:PORT", "127.0.0.1:1"]))
 
 def run():
     return node
@@ -86,7 +96,7 @@ async def followers(leader: int) -> AsyncGenerator[list[Node]]:
         ports = free_ports(2)
         addresses = [f"127.0.0.1:{port}" for port in (leader, *ports)]
         for number, port in enumerate(ports, 2):
-            node = Node(Recorder(), **in_memory(number, addresses))
+            node = Node(Recorder(), config=Config(**TIMEOUTS), **in_memory(number, addresses))
             await stack.enter_async_context(node)
             assert node.handler is not None
             await stack.enter_async_context(Listener(node.handler, "127.0.0.1", port))
@@ -132,6 +142,7 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
 
     (port,) = free_ports(1)
     source = LEADER.replace("PORT", str(port)).replace("APPLICATION", application)
+    source = source.replace("TIMEOUTS", repr(TIMEOUTS))
     with served(command, source, tmp_path, port=port) as process:
         process.connect().close()
         asyncio.run(main(process))

@@ -18,7 +18,7 @@ from rafthttp.http.incoming import handler as handler_module
 from rafthttp.http.incoming.calls import KEPT_ANSWER_BYTES_MAX
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.outgoing.requests import IDLE_CONNECTIONS_MAX
-from rafthttp.http.streams.call_frames import Receipt, frame
+from rafthttp.http.streams.call_frames import NOT_DONE, Receipt, frame
 from rafthttp.member.forwarding import streams as call_client
 from rafthttp.raft.errors import ForwardError, Outcome, TransportError
 from rafthttp.raft.types import Leader, ServerID
@@ -239,6 +239,20 @@ async def test_whenever_a_stream_is_cut_the_caller_learns_the_outcome(carrier: s
                 assert answer.headers == NOTHING_DONE
             statuses.add(answer.status)
     assert statuses == {200, 503}
+
+
+async def test_a_retry_on_the_stream_of_a_server_that_stops_is_known_not_to_have_arrived() -> None:
+    async with listening(needs_receipts=True) as pair:
+        await pair.call(b"first")
+        pair.accepted[0].pause_reading()
+        refused = pair.call(b"second")
+        pair.accepted[0].write(frame(NOT_DONE, b"the server is shutting down"))
+        assert (await refused).headers == NOTHING_DONE
+        retry = pair.call(b"second")
+        pair.accepted[0].abort()
+        pair.calls.take_receipt(await pair.receipts.get())
+        assert (await retry).headers == NOTHING_DONE
+        assert pair.received == [b"first"]
 
 
 async def test_a_large_answer_is_not_kept_and_no_earlier_one_takes_its_place() -> None:

@@ -408,7 +408,8 @@ class _CallingEnd:
             answer.set_exception(ForwardError(text, outcome=Outcome.UNKNOWN))
 
     def take_receipt(self, receipt: Receipt) -> None:
-        if receipt.calls == self._sent_calls - 1:
+        # A server that stops also refuses one call without counting it, so two may be missing.
+        if 0 < receipt.calls < self._sent_calls:
             self._answer_with(NOT_DONE, b"the stream was closed before the call arrived")
         elif receipt.calls == self._sent_calls and self._admit_answer(len(receipt.body)):
             self._answer_with(receipt.code, receipt.body)

@@ -22,6 +22,7 @@ from rafthttp.state.source.pieces import (
     outline_of,
 )
 
+_LEFT_OUT: Final[Any] = object()
 _FORMS_MAX: Final = 256
 """Each use of a new parameter about doubles the forms of an expression. Further ones are not tried,
 so such a statement may count as edited."""
@@ -102,12 +103,12 @@ class _Reduction:
         return any(isinstance(one, ast.Name) and one.id in self._names for one in nodes)
 
     def _shorten(self, items: list[Any]) -> Iterator[list[Any]]:
-        """Yield a list, such as the arguments of a call, with and without each new item."""
+        """Yield a list, such as the arguments of a call, without and with each new item."""
         choices = [
-            [[]] * self._is_new(item) + [[form] for form in self.list_forms(item)] for item in items
+            [_LEFT_OUT, *self.list_forms(item)] if self._is_new(item) else [item] for item in items
         ]
         for chosen in product(*choices):
-            yield [item for kept in chosen for item in kept]
+            yield [item for item in chosen if item is not _LEFT_OUT]
 
     def _reduce(self, node: ast.AST) -> Iterator[ast.AST]:
         if isinstance(node, ast.Name):
@@ -125,14 +126,14 @@ class _Reduction:
             yield form
 
     def _shorten_dictionary(self, node: ast.Dict) -> Iterator[ast.Dict]:
-        """Yield a dictionary with and without each new item. A key goes with its value."""
-        items = list(zip(node.keys, node.values, strict=True))
+        """Do the same as `_shorten`. A key goes with its value."""
         choices = [
-            [[]] * self._is_new([key, value]) + [[(key, form)] for form in self.list_forms(value)]
-            for key, value in items
+            [_LEFT_OUT, *self.list_forms(value)] if self._is_new([key, value]) else [value]
+            for key, value in zip(node.keys, node.values, strict=True)
         ]
-        for chosen in product(*choices):
-            kept = [item for one in chosen for item in one]
+        for values in product(*choices):
+            items = zip(node.keys, values, strict=True)
+            kept = [(key, value) for key, value in items if value is not _LEFT_OUT]
             yield ast.Dict([key for key, _ in kept], [value for _, value in kept])
 
     def _list_earlier_parts(self, node: ast.AST) -> list[ast.expr]:

@@ -187,7 +187,7 @@ def test_a_hup_just_after_the_start_ends_neither_the_supervisor_nor_its_command(
     host.wait_for_output("imports")
     host.wait_for_output(STARTED, 2)
     early = reload(host)
-    assert (early.returncode, "HUP would end the command" in early.stderr) == (1, True)
+    assert (early.returncode, "HUP would end it" in early.stderr) == (1, True)
     (host.code / "imported").touch()
     host.wait_for_output("got HUP")
     assert host.is_running
@@ -233,7 +233,7 @@ def test_a_reload_is_no_success_if_new_workers_have_preloaded_code(host):
 
 @pytest.mark.parametrize(
     ("wrapper", "cause"),
-    [(("nohup",), "the command ignores HUP"), (("timeout", "600"), "HUP would end the command")],
+    [(("nohup",), "the command ignores HUP"), (("timeout", "600"), "HUP would end it")],
 )
 def test_a_command_that_cannot_reload_goes_on_and_is_reported(host, wrapper, cause):
     host.start(supervised(Server((*wrapper, "sh", "-c", "echo began; exec sleep 600"), 0)))
@@ -291,7 +291,7 @@ def test_a_migration_outlasts_a_reload_and_its_server_gets_the_new_release(host,
     host.start(supervised(server, "--chdir", str(link)))
     host.wait_for_output("migrates")
     move(link, "two")
-    assert "HUP would end the command" in reload(host).stderr
+    assert "HUP would end it" in reload(host).stderr
     assert host.output().count("migrates") == 1
     (host.code / "done").touch()
     host.wait_for_output("a worker has release two")

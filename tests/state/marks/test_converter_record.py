@@ -7,7 +7,7 @@ import pytest
 
 from harness.state.converted_shops import shop_of, to_euros
 from harness.state.typed_members import Members
-from rafthttp import Renamed, ReplicaFailedError, StateMachine, Was
+from rafthttp import Renamed, ReplicaFailedError, StateMachine, Was, migration
 from rafthttp.state.builtin.versions import AGES_SINCE
 
 pytestmark = pytest.mark.slow
@@ -118,7 +118,21 @@ def test_a_deleted_converter_of_a_unit_keeps_earlier_data_from_opening(kind):
         take(shop_of(int), shop_of(kind, 3, migrated=2))
 
 
-def test_that_also_holds_a_release_later():
+def test_a_deleted_migration_and_a_later_converter_need_one_edit():
+    class Migrated(shop_of(int, 2)):
+        @migration(version=2)
+        def fill(self): ...
+
+    class Converted(shop_of(unit(to_seconds, 3), 3)):
+        fill = Migrated.fill
+
+    members = take(shop_of(int), Migrated, Converted)
+    with pytest.raises(ReplicaFailedError, match="migrated=3") as raised:
+        members.deploy(shop_of(int, 3))
+    assert str(raised.value).count("migrated=") == 1
+
+
+def test_the_record_of_a_units_converter_outlasts_further_releases():
     members = in_seconds()
     members.deploy(shop_of(unit(to_seconds, 2), 3))
     members.activate()

@@ -349,8 +349,9 @@ class _MemberSupervisor:
         await asyncio.wait([passing], timeout=HANDLER_SECONDS)
         if not (passing.done() or self._is_restarting):
             return (
-                "the member has the new code, but HUP would end the command. It gets HUP once it"
-                " handles that signal. If it never does, restart `rafthttp member`"
+                "the member has the new code, but the web server keeps the old, because HUP would"
+                " end it (uvicorn handles HUP only with --workers). Restart `rafthttp member`. If a"
+                " start script is still running, just wait: the server then reloads by itself"
             )
         await asyncio.wait([passing])
         if self._was_hang_up_ignored:

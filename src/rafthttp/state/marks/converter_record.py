@@ -98,8 +98,8 @@ class ConverterFit:
                 )
         return list(faults.values())
 
-    def find_deleted(self) -> list[str]:
-        """Say why this program would take the values in an earlier backup for converted ones."""
+    def find_last_deleted(self) -> tuple[int, str]:
+        """Return the version and the name of the last deleted converter that keeps its type."""
         fit = self._fit
         deleted = {
             past.version: f"{past.name}() of {fit.name_part(owner, name)}"
@@ -108,16 +108,7 @@ class ConverterFit:
             if (past := self._find_past(owner, name)) and past.leaves_type
             if past.version != fit.marks_of(owner)[name].was_version
         }
-        last = max(deleted, default=0)
-        if last <= fit.definition.migrations.deleted_version:
-            return []
-        return [
-            (
-                f"the converter {deleted[last]} with version={last} is missing, and no type shows"
-                " that earlier backups need it. To delete it, write"
-                f" `class {fit.definition.name}(StateMachine, migrated={last})`"
-            )
-        ]
+        return max(deleted.items(), default=(0, ""))
 
     def find_too_late(self) -> Iterator[tuple[str, str]]:
         """Yield the parts with a new mark whose `version` has become active without it."""

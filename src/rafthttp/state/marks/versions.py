@@ -91,11 +91,14 @@ class VersionFit:
             )
         return None
 
-    def find_migration_faults(self) -> list[str]:
-        """Say which migrations this program would skip or run again, and how to number them."""
+    def find_migration_faults(self, deleted_converter: tuple[int, str]) -> list[str]:
+        """Say which migrations this program would skip or run again, and how to number them.
+
+        `migrated=` also stands for a deleted converter (`ConverterFit.find_last_deleted`).
+        """
         if faults := self._find_repeated() + self._find_skipped():
             return faults + self._find_renumbered()
-        if faults := self._compare_last():
+        if faults := self._compare_last(*deleted_converter):
             return self._find_renumbered() or faults
         return self._find_replaced()
 
@@ -145,25 +148,32 @@ class VersionFit:
             for version, migration in enumerate(skipped, last_taken + 1)
         ]
 
-    def _compare_last(self) -> list[str]:
-        """Say why this program would skip a migration with an earlier backup."""
+    def _compare_last(self, converter_version: int, converter_name: str) -> list[str]:
+        """Say why this program would skip a migration or a converter with an earlier backup."""
         active = self._active
         past = self._migrations.between(0, active.version)
         last_version = past[-1].version if past else self._migrations.deleted_version
         converters = [one for parts in (active.converters or {}).values() for one in parts.values()]
         is_of_converter = not past and any(one.version == last_version for one in converters)
-        if active.migrated == last_version or (active.migrated < last_version and is_of_converter):
-            return []
-        if active.migrated < last_version:
+        if active.migrated < last_version and not is_of_converter:
             fault = (
                 f"version {last_version} of {self._name} has become active without a migration:"
                 f" give the migration and the class the version {active.version + 1}"
             )
-        else:
-            fault = (
-                f"the migration to version {active.migrated} is missing: to delete it, write"
-                f" `class {self._name}(StateMachine, migrated={active.migrated})`"
-            )
+            return [fault]
+        missing = []
+        if active.migrated > last_version:
+            missing.append((active.migrated, f"the migration to version {active.migrated}"))
+        if converter_version > self._migrations.deleted_version:
+            text = f"the converter {converter_name} with version={converter_version}"
+            missing.append((converter_version, text))
+        if not missing:
+            return []
+        version, text = max(missing)
+        fault = (
+            f"{text} is missing: to delete it, write"
+            f" `class {self._name}(StateMachine, migrated={version})`"
+        )
         return [fault]
 
     def warn_of_edits(self) -> list[str]:

@@ -185,7 +185,7 @@ class ReplayCheck:
         if (found.checksum, found.sample) != (stored.checksum, stored.sample):
             points.clear()
             self._differ(place)
-        elif found.results != stored.results and not self._results_differ:
+        elif found.results != stored.results and not (self._results_differ or rules.is_too_old):
             self._results_differ = True
             _log.warning(
                 "In the replay of the log, %s returned other results than the first time. The"

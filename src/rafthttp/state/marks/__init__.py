@@ -16,6 +16,6 @@
 
 `comparison` pairs a program's parts with the active ones, and `fit` judges the result.
 `release_faults` has the refusals of rule 8, and `versions` and `converter_record` those of rule 6.
-`conversions` converts values, and `steps` finds the versions that do so. `older` recognizes a program that
-is older than its data.
+`conversions` converts values, and `steps` finds the versions that do so. `older` recognizes a
+program that is older than its data.
 """

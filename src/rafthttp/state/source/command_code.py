@@ -7,7 +7,6 @@ may move. Neither does the body of a task that a command enqueues.
 from __future__ import annotations
 
 import ast
-import copy
 from collections.abc import Callable, Iterable, Iterator
 from types import ModuleType
 from typing import Any, Final, NamedTuple
@@ -15,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from rafthttp.state.source.files import Namespace, is_of_application
 from rafthttp.state.source.pieces import Function, Piece, describe, list_local_names, name_of
 from rafthttp.state.source.scopes import Scope
+from rafthttp.state.source.syntax import copy_syntax
 from rafthttp.state.source.used_code import UsedCode
 
 _OWN_DECORATORS: Final = frozenset({"command", "query", "migration"})
@@ -87,7 +87,6 @@ class _CommandCode(UsedCode):
 
     def __init__(self, machine: type, kinds: list[type]) -> None:
         super().__init__(machine)
-        self._kinds = kinds
         self._bases_by_kind: dict[str, set[str]] = {}
         for kind in kinds:
             bases = self._bases_by_kind.setdefault(kind.__name__, set())
@@ -100,21 +99,33 @@ class _CommandCode(UsedCode):
         self._checks: dict[ast.AST, ast.AST | None] = {}
         """By the declaration of an attribute, the result of `_extract_checks`."""
         self._building: set[ast.AST] = set()
+        self._stored_holders: dict[str, list[Scope]] = {}
+        """By a name, the stored classes that have such a piece, or that are called so."""
+        self._attributes.update(_OPERATORS)
+        for kind in kinds:
+            self.add_class(kind, [])
+        for holder in self._holders.values():
+            names = {getattr(holder.node, "name", "")}
+            for name, nodes in holder.bindings.items():
+                if not all(self._is_declaration(holder, node) for node in nodes):
+                    names.add(name)
+            for name in names:
+                self._stored_holders.setdefault(name, []).append(holder)
+        self._common = self.collect()
+        """Any command may run these without naming them."""
 
     def collect_for(self, function: Callable[..., Any]) -> set[ast.AST]:
         self.clear()
         self._attributes.update(_OPERATORS)
-        for kind in self._kinds:
-            self.add_class(kind, [])
         self.add_function(function)
-        return self.collect()
+        return self.collect() | self._common
 
     def describe(self, node: ast.AST, log_names: dict[str, str]) -> FoundPiece:
         scope = self._scopes[node]
         holder = scope.node.name if isinstance(scope.node, ast.ClassDef) else None
         builds_objects = node in self._building or name_of(node) in _BUILDING
         modules = _ModuleStripper(scope.module, list_local_names(node), self._machine)
-        syntax = modules.visit(copy.deepcopy(node))
+        syntax = modules.visit(copy_syntax(node))
         return FoundPiece(describe(syntax, log_names), syntax, holder, builds_objects)
 
     def _add(self, scope: Scope, node: ast.AST) -> None:
@@ -128,13 +139,13 @@ class _CommandCode(UsedCode):
         if not isinstance(node, ast.AnnAssign):
             return False
         is_stored = getattr(scope.node, "name", None) in self._stored_classes
-        is_constant = "ClassVar" in ast.unparse(node.annotation)
+        is_constant = "ClassVar" in map(_last_name, ast.walk(node.annotation))
         return node.value is None or (is_stored and not is_constant)
 
     def _add_statement(self, scope: Scope, node: ast.AST) -> ast.AST:
         """Add a statement and all that it names, and return it without what does not count."""
         if node not in self._stripped:
-            self._stripped[node] = _Stripper().visit(copy.deepcopy(node))
+            self._stripped[node] = _Stripper().visit(copy_syntax(node))
         stripped = self._stripped[node]
         if stripped in self._nodes:
             return stripped
@@ -145,8 +156,8 @@ class _CommandCode(UsedCode):
         for inner in _walk_without_tasks(stripped):
             if isinstance(inner, ast.Attribute):
                 self._attributes.add(inner.attr)
-                if _is_self(inner.value):
-                    self._names += [(one, _SELF + inner.attr) for one in self._holders.values()]
+                name = _SELF + inner.attr if _is_self(inner.value) else inner.attr
+                self._names += [(one, name) for one in self._stored_holders.get(inner.attr, ())]
             elif isinstance(inner, ast.Name) and inner.id not in local_names:
                 self._look_up(scope, inner.id)
             if isinstance(inner, ast.Name | ast.Attribute) and not isinstance(node, ast.expr):
@@ -155,10 +166,13 @@ class _CommandCode(UsedCode):
 
     def _add_validators(self, class_name: str) -> None:
         """Add what pydantic or attrs do when a command builds an object of a stored class."""
-        bases = self._bases_by_kind.get(class_name, ())
-        for holder in list(self._holders.values()) if bases else ():
-            if getattr(holder.node, "name", None) not in bases:
-                continue
+        holders = [
+            holder
+            for base in self._bases_by_kind.get(class_name, ())
+            for holder in self._stored_holders.get(base, ())
+            if getattr(holder.node, "name", None) == base
+        ]
+        for holder in holders:
             for name, nodes in holder.bindings.items():
                 for node in nodes:
                     if node not in self._checks:

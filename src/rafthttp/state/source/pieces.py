@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from rafthttp.state.source.syntax import checksum_of
+from rafthttp.state.source.syntax import checksum_of, copy_syntax
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -87,7 +87,7 @@ def describe(node: ast.AST, log_names: Mapping[str, str]) -> Piece:
 
 def outline_of(syntax: ast.AST) -> Outline:
     """Take the names out of some code."""
-    unnamed = copy.deepcopy(syntax)
+    unnamed = copy_syntax(syntax)
     names = []
     for node in ast.walk(unnamed):
         match node:

@@ -24,6 +24,7 @@ class Scope:
         self.node = node
         self.module = module
         self.outer = outer
+        self._inner: dict[ast.AST, Scope] = {}
 
     @classmethod
     def of_module(cls, module: Namespace) -> Scope:
@@ -49,12 +50,18 @@ class Scope:
                 waiting += ast.iter_child_nodes(node)
         return bindings
 
+    def enter(self, node: ast.AST) -> Scope:
+        """Return the scope of a class or a function that this one defines."""
+        if node not in self._inner:
+            self._inner[node] = Scope(node, self.module, self)
+        return self._inner[node]
+
     def find(self, qualified_name: str) -> list[Scope]:
         """Return the classes or functions in this scope that have a `__qualname__`."""
         scopes = [self]
         for name in qualified_name.replace(".<locals>", "").split("."):
             scopes = [
-                Scope(node, self.module, scope)
+                scope.enter(node)
                 for scope in scopes
                 for node in scope.bindings.get(name, ())
                 if isinstance(node, _DEFINITIONS)

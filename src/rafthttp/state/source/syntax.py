@@ -30,6 +30,15 @@ def former_checksum_of(syntax: ast.AST | list[Any]) -> str:
     return _hash(_spell(syntax, _former_fields_of))
 
 
+def copy_syntax(syntax: Any) -> Any:
+    """Return a deep copy of a node. `copy.deepcopy` would take most of the time of a start."""
+    if isinstance(syntax, list):
+        return [copy_syntax(item) for item in syntax]
+    if not isinstance(syntax, ast.AST):
+        return syntax
+    return type(syntax)(**{name: copy_syntax(value) for name, value in ast.iter_fields(syntax)})
+
+
 def _hash(words: Iterator[str]) -> str:
     return hashlib.sha256(" ".join(words).encode()).digest()[:_SIZE_BYTES].hex()
 

@@ -318,7 +318,8 @@ class NetworkTransport:
         self._all_ended = asyncio.Event()
         self._check_ended()
         try:
-            await asyncio.wait_for(self._all_ended.wait(), _CLOSE_SECONDS)
+            async with asyncio.timeout(_CLOSE_SECONDS):
+                await self._all_ended.wait()
         except TimeoutError:
             return False
         return True

@@ -19,6 +19,7 @@ from msgspec.msgpack import decode
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.state.encoding.call_stamps import split_stamp
 from rafthttp.state.encoding.methods import MAGIC, PLAIN, WALKED, decode_call
 from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
@@ -71,7 +72,7 @@ class _DecodedCommand:
     def __init__(self, fsm: TypedFSM[Any], entry: bytes, prepare: Prepare | None) -> None:
         self.size_bytes = len(entry)
         self.name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
-        data = memoryview(raw)
+        data = memoryview(split_stamp(bytes(raw))[1])
         form = bytes(data[: len(PLAIN)])
         rules = fsm.rules.of[fsm.application._prefix]
         if form not in (PLAIN, WALKED):

@@ -4,7 +4,7 @@
 2. A part with the mark `Removed` is in the program, but not in its description. It works until the
    activation, which drops its values. Afterwards readers skip it, and a write to it raises.
 3. A program that converts values runs nothing before its activation. Afterwards, every copy refuses
-   a late call with an earlier type.
+   a call that was encoded before it (`call_stamps`).
 4. An activation that migrates, drops or retypes is first tried on copies of the state. It counts
    only at the log index for which it was tried. Every copy then migrates in place.
 5. For each version, the activation first runs the converters, and then the migration. A converter

@@ -4,12 +4,14 @@ import asyncio
 import shutil
 import socket
 import threading
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
 from harness.queues.idle_site import run_site
 from harness.servers.typed_nodes import TypedNodes
+from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often, orders, release, snapshot_index
 from harness.waiting import until
 from rafthttp import Node, RaftError, StateMachine, command
@@ -35,6 +37,23 @@ async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
     await writers
     async with Node(release(9), data_dir=tmp_path) as node:
         assert set(acknowledged) <= set(await orders(node))
+
+
+@pytest.mark.slow
+async def test_a_sole_voter_applies_its_whole_log_before_its_last_snapshot(tmp_path):
+    acknowledged = []
+
+    async def write(calls):  # as for a client, whose commands arrive until Raft stops
+        with suppress(RaftError):
+            while True:
+                acknowledged.append(await calls.call(CentShop.add, [100], {}))
+
+    async with Node(CentShop, data_dir=tmp_path) as node:
+        writers = asyncio.gather(*(write(node._typed.calls) for _ in range(4)))
+        await until(lambda: len(acknowledged) > 20, "some orders")
+    await writers
+    async with Node(EuroShop, data_dir=tmp_path) as node:
+        assert len((await node.read()).orders) == len(acknowledged)
 
 
 @pytest.mark.slow

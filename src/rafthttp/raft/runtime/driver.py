@@ -14,6 +14,7 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -30,6 +31,7 @@ from rafthttp.raft.errors import (
     NotLeaderError,
     Outcome,
     RaftError,
+    RaftHttpError,
     ShutdownError,
     StorageFailedError,
     UnknownLeaderError,
@@ -529,8 +531,28 @@ class Driver:
         )
         self._on_failed(error)
 
+    async def _apply_rest_of_log(self) -> float:
+        """Let a sole voter apply its whole log before the last snapshot, and return the seconds.
+
+        The next start would commit the remaining entries, perhaps with code that cannot apply them.
+        `Raft` already refuses new calls. The wait takes at most half of the snapshot's time.
+        """
+        core = self.core
+        is_sole_leader = core.state is State.LEADER and len(core.configuration.voters) == 1
+        if self.last_snapshot is None or not is_sole_leader or self.applier.has_failed:
+            return 0.0
+        self.pending.refuse_queued(ShutdownError("this server was shut down"))
+        if self.applier.applied >= core.last_index:
+            return 0.0
+        began = self._loop.time()
+        with suppress(TimeoutError, RaftHttpError):
+            async with asyncio.timeout(self.last_snapshot[0] / 2):
+                await self.applier.wait(core.last_index)
+        return round(self._loop.time() - began, 2)  # a warning may show the time that is left
+
     async def close(self) -> None:
         """Stop the server, and close its transport and stores. Call it once."""
+        waited_seconds = await self._apply_rest_of_log()
         self.closed = True
         self.log_reader.closed = True
         self.notifier.end(self.core.term)
@@ -556,7 +578,7 @@ class Driver:
         if self.last_snapshot is not None and self.last_snapshot[1]():
             await self._transport.close()  # the others need not wait to learn of the stop
             await self.stored_commit.close()
-            await self.snapshots.take_last(self.last_snapshot[0])
+            await self.snapshots.take_last(self.last_snapshot[0] - waited_seconds)
         await self.snapshots.close()
         await self.first_state.workers.close()
         await self._transport.close()

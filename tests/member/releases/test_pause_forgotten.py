@@ -25,6 +25,7 @@ from rafthttp import (
 )
 from rafthttp.member.copies import guard
 from rafthttp.member.copies.reports import ReportRequest
+from rafthttp.member.monitoring import own_report
 from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError
 from rafthttp.state.builtin.versions import Versions
 
@@ -242,6 +243,30 @@ async def test_a_new_worker_of_an_old_member_boots_and_gets_the_state_in_the_pau
         assert [order.price for order in fsm.application.orders] == [450, 100]
         with pytest.raises(PausedError):
             await worker.call(EuroShop.total)
+
+
+async def test_the_read_of_a_new_worker_and_the_status_name_its_release():
+    async with LinkedHost() as host:
+        node = await host.start(Node(CentShop))
+        await node.call(CentShop.add, 450)
+        worker = await host.add(EuroShop)
+        await node.call(CentShop.add, 100)
+
+        with pytest.raises(TimedOutError, match=f"this worker serves nothing yet: .*{PAUSE}"):
+            await worker.read(timeout=0.3)
+
+        reporter = node._runner.parts().monitor.reporter
+        for _ in range(own_report._OTHER_WORKERS_SAMPLES):
+            reporter.sample()
+        overview = await node.overview()
+        assert f"A worker of {node.id} runs another release" in overview.warnings
+        assert overview.servers[0].healthy
+        assert "put the old files or link back" in overview.servers[0].reason
+
+        await worker.link.close()
+        await until(lambda: not node._typed.fsm.has_unlike_copies())
+        reporter.sample()
+        assert (await node.overview()).servers[0].reason is None
 
 
 async def test_the_previous_release_can_read_a_report():

@@ -122,6 +122,11 @@ class Link:
         """Why the copy must not be used, and what to do; None if it may."""
         return self._copy.failure
 
+    def why_inactive(self) -> str | None:
+        """Return why this worker's release needs a pause that has not begun, or None."""
+        fsm = self._typed.fsm
+        return None if fsm.is_paused else fsm.why_inactive
+
     def has_applied(self, index: Index) -> bool:
         """Return whether the copy has the entry at this index, and still follows the cluster."""
         return self._copy.index >= index and self._describe_end() is None
@@ -258,7 +263,7 @@ class Link:
         sock.setblocking(False)
         await self._loop.create_unix_connection(lambda: channel, sock=sock)
         self._channel = channel
-        self._calls = LinkCalls(channel, self._config)
+        self._calls = LinkCalls(channel, self._config, self.why_inactive)
         self._is_reading_paused = False
         self.attachments += 1
         channel.send(ToMember(begin=self._copy.begin()))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -41,10 +42,20 @@ class _PendingRequest:
 
 
 class LinkCalls:
-    """Sends requests, and completes their futures. `config` limits the pending requests."""
+    """Sends requests, and completes their futures.
 
-    def __init__(self, channel: Channel[ToWorker], config: Config) -> None:
+    `config` limits the pending requests. `why_inactive` returns why the worker's release cannot
+    follow the state, or None if it can.
+    """
+
+    def __init__(
+        self,
+        channel: Channel[ToWorker],
+        config: Config,
+        why_inactive: Callable[[], str | None] = lambda: None,
+    ) -> None:
         self._channel = channel
+        self._why_inactive = why_inactive
         self._count_max = config.pending_applies_max
         self._size_bytes_max = config.pending_bytes_max
         self._loop = asyncio.get_running_loop()
@@ -191,6 +202,8 @@ class LinkCalls:
             )
         elif request.is_read:
             text = "this worker's copy of the state did not catch up within the timeout"
+            if (cause := self._why_inactive()) is not None:
+                text = f"this worker serves nothing yet: {cause}"
             _fail_request(request, TimedOutError, text, Outcome.DEFINITE)
         else:  # a result is worth more to its caller than a copy that is up to date
             _complete_request(request, request.answer)

@@ -24,6 +24,10 @@ LAG_SECONDS: Final = STALLED_SECONDS
 BEHIND: Final = "is not up to date yet"
 NO_LEADER: Final = "knows no leader"
 _NO_VOTE: Final = "has no vote yet"
+_OTHER_WORKERS: Final = (
+    "has a worker with another release, whose calls may fail. Finish the deployment, or put the old"
+    " files or link back and reload"
+)
 
 # As many entries as a healthy server may lack in its log by default (`max_trailing_logs`).
 _UNAPPLIED_MAX: Final = 10_000
@@ -136,6 +140,8 @@ def judge_member(
     if (warning := warning or _describe_backlog(report)) is not None:
         return Verdict(can_serve=True, is_healthy=False, reason=warning)
     remark = report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
+    if not remark and report.has_lasting_other_workers:
+        remark = _OTHER_WORKERS
     return Verdict(can_serve=True, is_healthy=True, reason=report.link_remark or remark)
 
 

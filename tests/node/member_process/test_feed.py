@@ -11,13 +11,24 @@ import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
+from harness.state.paused_shops import CentShop, EuroShop
 from harness.suite.sizes import some_quick
 from harness.waiting import until
-from rafthttp import Config, Node, RaftError, StateMachine, VersionError, command
+from rafthttp import (
+    Config,
+    Node,
+    Outcome,
+    PausedError,
+    RaftError,
+    StateMachine,
+    VersionError,
+    command,
+)
 from rafthttp.member import agreement
 from rafthttp.member.releases import activation
 from rafthttp.node.member_process import feed
 from rafthttp.raft.errors import CorruptLogError
+from rafthttp.state.builtin.versions import Versions
 
 
 class Notes(StateMachine):
@@ -179,3 +190,31 @@ async def test_a_followers_worker_gets_the_state_that_the_leader_sends(
         assert (await copy.read()).notes == ["a"] * count
         assert host.node.raft._driver.inbound.installer.received
         await host.assert_equal(copy)
+
+
+@pytest.mark.slow
+async def test_a_new_member_refuses_an_old_workers_command_at_once_in_a_pause(
+    tmp_path: Path, monkeypatch
+) -> None:
+    async with LinkedHost() as host:
+        monkeypatch.setattr(feed, "_RETURN_SECONDS", 0.0)
+        node = await host.start(Node(CentShop, data_dir=tmp_path))
+        await until(lambda: is_active(node))
+        worker = await host.add(CentShop)
+        await worker.call(CentShop.add, 100)
+        worker.pause()
+        unanswered = asyncio.create_task(worker.call(CentShop.add, 450))
+        await until(lambda: len(node.state.orders) == 2)
+        await node.call(Versions.begin_pause)
+        await host.kill()
+        worker.link._channel.transport.abort()  # the answer is lost
+        monkeypatch.setattr(feed, "_RETURN_SECONDS", 1000.0)  # no activation ends the pause
+        await host.start(Node(EuroShop, data_dir=tmp_path), is_successor=True)
+
+        with pytest.raises(PausedError) as retried:
+            await unanswered
+        with pytest.raises(PausedError) as refused:
+            await worker.call(CentShop.add, 200)
+
+        assert retried.value.outcome is Outcome.UNKNOWN
+        assert refused.value.outcome is Outcome.DEFINITE

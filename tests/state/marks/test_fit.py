@@ -80,7 +80,7 @@ def test_the_release_without_marks_runs_beside_the_one_with_them():
 @pytest.mark.slow
 @pytest.mark.varying
 @pytest.mark.parametrize("machine", [MarkedShop, CleanShop])
-def test_a_call_from_before_the_activation_is_applied_or_refused_after_it(machine):
+def test_a_call_from_before_the_migration_is_refused_after_it(machine):
     members = first_release()
     encode = members.first.fsm.encode
     _, order = encode(FirstShop.add, ("bob", 4, "556"), {})
@@ -91,10 +91,11 @@ def test_a_call_from_before_the_activation_is_applied_or_refused_after_it(machin
     fsm = members.first.fsm
     method = fsm.method(machine.place)
 
-    assert fsm.result(method, members.apply(order)) == 1
+    with pytest.raises(VersionError, match="nothing was done"):
+        fsm.result(method, members.apply(order))
     with pytest.raises(VersionError, match="add_coupon"):
         fsm.result(method, members.apply(coupon))
-    assert members.first.state.by_customer == {"ann": [0], "bob": [1]}
+    assert members.first.state.by_customer == {"ann": [0]}
 
 
 def test_a_new_cluster_runs_no_migration_and_has_no_removed_part():
@@ -237,7 +238,7 @@ def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
         members.call(Two.add, Decimal("2.5"))
     members.activate()
 
-    with pytest.raises(VersionError, match="changed a type"):
+    with pytest.raises(VersionError, match="converted values"):
         members.first.fsm.result(members.first.fsm.method(Two.add), members.apply(late))
     with pytest.raises((VersionError, TypeError)):
         members.call(Two.add, 3)

@@ -129,9 +129,10 @@ def test_a_numbered_request_loses_its_result_unless_it_is_of_the_library():
 async def test_a_worker_with_the_old_code_does_not_read_euros_as_cents():
     cluster = Cluster(CENTS)
     worker = cluster.first.fsm
-    method, entry = worker.encode(CENTS.add, (), {})
+    method = worker.method(CENTS.add)
     cluster.deploy(MILLS)
     cluster.activate()
+    _, entry = cluster.first.fsm.encode(MILLS.add, (), {})  # a retry would get this answer
 
     with pytest.raises(ResultUnavailableError):
         worker.result(method, cluster.apply(entry))

@@ -73,7 +73,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xE8F27EDF
+    assert crc32(snapshot_of(used_state())) == 0xC08C7BFA
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -114,7 +114,8 @@ def test_every_derived_call_puts_the_tenant_before_its_key_once(mixins, caplog):
     assert call(cache, "adecr_version", "b", version=2) == 1
     assert call(cache, "aget_many", iter("abcd")) == {"a": 10, "b": 2, "c": 3, "d": 4}
     assert list_stored_keys() == ["ann/a", "ann/b", "ann/c", "ann/d"]
-    assert not caplog.messages
+    # On a busy machine, Raft may report that its event loop was blocked.
+    assert not [record.message for record in caplog.records if record.name != "rafthttp.raft"]
 
 
 def test_one_class_with_both_forms_and_another_with_the_plain_ones_both_change_the_key():

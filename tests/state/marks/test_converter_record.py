@@ -99,6 +99,24 @@ def test_another_converter_may_follow():
     assert members.first.state.value == 120_000
 
 
+def in_sixtieths(whole):
+    return whole * 60
+
+
+def test_a_converter_with_the_same_code_may_have_other_names():
+    members = in_seconds()
+
+    members.deploy(shop_of(unit(in_sixtieths, 2), 2))
+    members.activate()
+
+    assert members.first.state.value == 120
+
+
+def test_other_code_under_the_version_that_has_converted_is_refused():
+    with pytest.raises(ReplicaFailedError, match=r"put to_seconds\(\) back as it was.*version 3"):
+        in_seconds().deploy(shop_of(unit(to_milliseconds, 2), 2))
+
+
 def test_a_converter_that_has_run_may_get_another_name():
     members = in_seconds()
 

@@ -5,12 +5,20 @@ Stored types do not show that for a converter that keeps its type, as that of a 
 
 from __future__ import annotations
 
+import ast
+import inspect
 from collections.abc import Iterator, Mapping
-from typing import TypeAlias
+from typing import Any, TypeAlias
+
+from msgspec.structs import replace
 
 from rafthttp.state.encoding.definition import Definition
-from rafthttp.state.encoding.schema import RecordedConverter
+from rafthttp.state.encoding.schema import RecordedConverter, sources_differ
 from rafthttp.state.marks.comparison import Comparison
+from rafthttp.state.source.files import find_module, is_of_application
+from rafthttp.state.source.pieces import outline_of
+from rafthttp.state.source.scopes import NoSourceError
+from rafthttp.state.source.used_code import UsedCode
 from rafthttp.state.values.annotations.descriptions import Typed, typed_fields
 from rafthttp.state.values.annotations.kinds import changes_type
 from rafthttp.state.values.annotations.names import FIELDS, owner_of_command
@@ -27,6 +35,7 @@ def list_converters(definition: Definition, table: ClassTable) -> Converters:
     for kind, stored_name in table.names.items():
         owners[stored_name] = typed_fields(definition.types, kind, table)
     same_names = dict.fromkeys(definition.types.classes, "")  # a release may rename a class
+    code = UsedCode(definition.machine)
     converters: Converters = {}
     for owner, parts in owners.items():
         for name, part in parts.items():
@@ -34,9 +43,21 @@ def list_converters(definition: Definition, table: ClassTable) -> Converters:
             if mark is not None and not part.marks.is_removed and changes_type(part.kind):
                 called = getattr(mark.convert, "__name__", type(mark.convert).__name__)
                 earlier = repr(part.kind.earlier.shape(same_names))
-                converter = RecordedConverter(mark.version, called, earlier)
+                shape = _find_shape(code, mark.convert, definition.machine)
+                converter = RecordedConverter(mark.version, called, earlier, shape=shape)
                 converters.setdefault(owner, {})[name] = converter
     return converters
+
+
+def _find_shape(code: UsedCode, function: Any, machine: type) -> str:
+    """Return `RecordedConverter.shape`. It ignores names, which a later release may change."""
+    is_function = inspect.isfunction(function)
+    if not (is_function and is_of_application(find_module(function.__module__), machine)):
+        return ""
+    try:
+        return outline_of(ast.Module(code.find_body(function), [])).shape
+    except NoSourceError:
+        return ""
 
 
 class ConverterFit:
@@ -56,13 +77,12 @@ class ConverterFit:
             for name, own in parts.items():
                 stored_name = stored_names.get(name, name)
                 past = record.setdefault(owner, {}).get(stored_name)
+                kept = own
                 if name in fit.pending.get(owner, ()):
-                    leaves_type = name in fit.fitting_both.get(owner, ())
-                else:
-                    leaves_type = past is not None and past.leaves_type
-                record[owner][stored_name] = RecordedConverter(
-                    own.version, own.name, own.earlier, leaves_type
-                )
+                    kept = replace(own, leaves_type=name in fit.fitting_both.get(owner, ()))
+                elif past is not None:
+                    kept = replace(own, leaves_type=past.leaves_type, shape=own.shape or past.shape)
+                record[owner][stored_name] = kept
         return record
 
     def has_had(self, owner: str, name: str) -> bool:
@@ -95,6 +115,27 @@ class ConverterFit:
                     f"the mark of {fit.name_part(owner, name)} would run {own.name}() on values"
                     f" that are converted already: {edit}. If it is a new conversion, give the"
                     " function a new name",
+                )
+        return list(faults.values())
+
+    def find_replaced(self) -> list[str]:
+        """Name the converters that differ from the one that has converted the stored values.
+
+        That happens after an edit, and if two branches have taken the same version.
+        """
+        fit = self._fit
+        faults: dict[str, str] = {}
+        for owner, name, own in self._list_known():
+            past = self._find_past(owner, name)
+            if past is None or name in fit.pending[owner] or not self.has_had(owner, name):
+                continue
+            if sources_differ(own.shape, past.shape):
+                faults.setdefault(
+                    own.name,
+                    f"{own.name}() of {fit.name_part(owner, name)} is not the code that has"
+                    f" converted these data, and would never run on them: put {past.name}() back as"
+                    " it was. To change the values again, give a new function, its mark and the"
+                    f" class the version {fit.active.version + 1}",
                 )
         return list(faults.values())
 

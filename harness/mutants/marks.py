@@ -21,8 +21,8 @@ from rafthttp.state.builtin import versions
 from rafthttp.state.calls import StateCalls
 from rafthttp.state.encoding import results
 from rafthttp.state.marks import caller_class
-from rafthttp.state.marks.calls import MarkedCall
 from rafthttp.state.marks.removed import RemovedParts
+from rafthttp.state.replica import rules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.result_stamps import ResultStamps
 from rafthttp.state.replica.rules import Rules
@@ -93,9 +93,9 @@ def removed_commands_stay_callable(patch: Patch) -> None:
     patch.set(Rules, "may_apply", lambda *_: True)
 
 
-def late_calls_keep_their_types(patch: Patch) -> None:
-    """A copy applies a late call with a type that a release has replaced."""
-    patch.set(MarkedCall, "read", MarkedCall.decode)
+def late_calls_have_no_stamp(patch: Patch) -> None:
+    """A copy applies a call that was encoded before a release has converted values."""
+    patch.set(rules, "find_stamp", lambda _: 0)
 
 
 def skipping_copies_answer(patch: Patch) -> None:
@@ -106,11 +106,6 @@ def skipping_copies_answer(patch: Patch) -> None:
 def deleted_commands_stop_members(patch: Patch) -> None:
     """A member stops when it meets a command that its release has deleted."""
     patch.set(CopyGuard, "_note_skipped", lambda *_: False)
-
-
-def late_calls_lose_moved_values(patch: Patch) -> None:
-    """All copies alike apply a late call without the value that a release has moved."""
-    patch.set(MarkedCall, "_has_moved_part", lambda *_: False)
 
 
 def values_are_converted_twice(patch: Patch) -> None:
@@ -189,10 +184,9 @@ BUGS: Final = (
     (no_backup_before_a_migration, _found("backup", "index")),
     (removed_parts_stay, _found("values", "remove")),
     (removed_commands_stay_callable, _found("late calls", "remove", 3)),
-    (late_calls_keep_their_types, _found("late calls", "retype")),
+    (late_calls_have_no_stamp, _found("late calls", "retype")),
     (skipping_copies_answer, _found("values", "delete", 1)),
     (deleted_commands_stop_members, _found("stopped", "delete", 1)),
-    (late_calls_lose_moved_values, _found("(cut|results|tasks|values)", "split")),
     (values_are_converted_twice, _found("tasks", "unit")),
     (late_refusals_use_up_keys, _found("(keys|false alarm)", "split")),
     (waiting_tasks_lose_moved_values, _found("tasks", "move")),

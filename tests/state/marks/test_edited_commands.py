@@ -85,6 +85,7 @@ NEW_ARGUMENT = [
 LIMIT = [("LIMIT = 5", "LIMIT = 6")]
 TAX = [("price * 2", "price * 3")]
 AS_MODEL = [("@dataclass\nclass Order:", "import pydantic\nclass Order(pydantic.BaseModel):")]
+NEW_ATTRIBUTE = [('    fax: str = ""\n', '    fax: str = ""\n    tip: int = 0\n')]
 CAPPED = [("price=price", "price=min(price, 9)")]
 
 
@@ -238,8 +239,24 @@ FURTHER_CHANGES = {
     "a new validator": (AS_MODEL, validator("price"), "rounded"),
     "the validator of a new attribute": (
         AS_MODEL,
-        [*validator("tip"), ('    fax: str = ""\n', '    fax: str = ""\n    tip: int = 0\n')],
+        [*validator("tip"), *NEW_ATTRIBUTE],
         None,
+    ),
+    "a validator of a new and an earlier attribute": (
+        AS_MODEL,
+        [*validator("tip', 'price"), *NEW_ATTRIBUTE],
+        "rounded",
+    ),
+    "a setting of a model": (AS_MODEL, [("Model)", "Model, str_max_length=4)")], "model_config"),
+    "that setting in other words": (
+        [*AS_MODEL, ("Model)", "Model, str_max_length=4)")],
+        [(", str_max_length=4", ""), *add_to_order("model_config = {'str_max_length': 4}")],
+        None,
+    ),
+    "a factor in the call that loses a removed attribute": (
+        [("price=price", "price=price, fax=name")],
+        [*REMOVED_ATTRIBUTE, (", fax=name", " * 2")],
+        "place",
     ),
     "a new hook": (AS_MODEL, add_to_order("def model_post_init(self, _): ..."), "model_post_init"),
     "a new hook of a dataclass": (
@@ -350,6 +367,33 @@ def test_code_that_a_command_runs_counts_and_other_code_does_not(release, both, 
         place = ", but" if piece == "place" else f" in `{piece}`"
         with pytest.raises(ReplicaFailedError, match=f"has changed{place}"):
             replay_with(first, changed)
+
+
+@pytest.mark.parametrize(
+    ("change", "missed", "names"),
+    [
+        ("a renamed field", "self.orders", "`orders`.*`sales`"),
+        ("a renamed attribute", "self.price", "`price`.*`cost`"),
+        ("a renamed attribute", "price=price", "`price`.*`cost`"),
+    ],
+)
+def test_a_rename_that_misses_a_use_is_refused(release, change, missed, names):
+    replacements = [one for one in NO_EDITS[change] if one[0] != missed]
+    with pytest.raises(ReplicaFailedError, match=f"still uses {names}"):
+        replay_with(release(), release(*replacements))
+
+
+def test_the_earlier_name_of_an_attribute_counts_on_any_object_but_not_as_a_method(release):
+    renamed = ('fax: str = ""', 'count: Annotated[str, Renamed("fax")] = ""')
+    with pytest.raises(ReplicaFailedError, match="still uses `fax`"):
+        replay_with(release(), release(renamed))
+
+    first = [
+        ("fax", "get"),
+        ("        order.get", "        self.orders.get(name)\n        order.get"),
+    ]
+    second = [("get: str", 'to: Annotated[str, Renamed("get")]'), ("order.get", "order.to")]
+    assert replay_with(release(*first), release(*first, *second)).total == 8
 
 
 def test_the_advice_keeps_an_oldest_that_is_lower_than_the_version(release):

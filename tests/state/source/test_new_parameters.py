@@ -31,6 +31,7 @@ def is_needed(before, now):
         ("self.total += price", "self.total += 0 if note else price"),
         ("self.total += price", "due = price * count\n self.total += due"),
         ("self.name = name", "self.name = note or name"),
+        ("self.name = name.strip()", "self.name = name.strip()[:count]"),
         ("if self.stock < 1: raise Empty", "if self.stock < count and not note: raise Empty"),
         ("if price and name: return", "if price and name and not note: return"),
         ("self.add(name)", "for _ in range(count): self.add(name)"),

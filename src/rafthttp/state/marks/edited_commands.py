@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 
 from rafthttp.state.marks.comparison import Comparison
+from rafthttp.state.marks.stale_names import find_stale_names
 from rafthttp.state.source.command_code import FoundPiece
 from rafthttp.state.source.new_parameters import list_new_defaults, only_uses_new_parameters
 from rafthttp.state.source.pieces import Function, Piece, list_local_names, outline_of, spell_text
@@ -20,7 +21,16 @@ from rafthttp.state.values.annotations.names import FIELDS, owner_of_command
 
 def explain_edit(fit: Comparison, version: int, oldest: int) -> str | None:
     """Return the refusal of a program with an edited command, or None."""
-    edits = _Edits(fit).find() if version == fit.active.version else {}
+    if version != fit.active.version:
+        return None
+    rolling = f"`version = {version + 1}` and `oldest = {oldest or version}`"
+    if stale := next(find_stale_names(fit), None):
+        return (
+            f"the command {fit.definition.methods[stale.command].label} still uses"
+            f" `{stale.earlier}`, which this release has renamed: write `{stale.present}` there. If"
+            f" that name belongs to another object, write {rolling} in {fit.definition.name}"
+        )
+    edits = _Edits(fit).find()
     if not edits:
         return None
     name, piece_name = min(edits.items())
@@ -29,9 +39,8 @@ def explain_edit(fit: Comparison, version: int, oldest: int) -> str | None:
     others = f" and of {len(edits) - 1} more" if len(edits) > 1 else ""
     return (
         f"the code of the command {method.label}{others} has changed{where}, but `version` is still"
-        f" {version}. If it does the same as before, write `version = {version + 1}` and"
-        f" `oldest = {oldest or version}` in {fit.definition.name}. If not, write"
-        f" `version = {version + 1}` without `oldest`, and deploy that after"
+        f" {version}. If it does the same as before, write {rolling} in {fit.definition.name}. If"
+        f" not, write `version = {version + 1}` without `oldest`, and deploy that after"
         " `rafthttp release pause --drain`"
     )
 
@@ -164,7 +173,7 @@ class _Edits:
         """Return whether a further piece changes a command that has itself stayed the same.
 
         It may override a piece or assign to it again, or check the objects that the command builds.
-        The pieces of a new class, and the checks of a new attribute, are additions.
+        The pieces of a new class, and the checks of only new attributes, are additions.
         """
         overrides = new.piece.name in earlier_names
         if new.holder is None:
@@ -177,6 +186,14 @@ class _Edits:
             for owner, kind in classes.items()
             if any(base.__name__ == new.holder for base in kind.__mro__)
         ]
+        if not owners or not new.builds_objects:
+            return overrides and bool(owners)
+        names = set(new.piece.names)
         added = {name for owner in owners for name in fit.added_parts(owner)}
-        is_addition = not owners or {*added, *map(spell_text, added)}.intersection(new.piece.names)
-        return (overrides or new.builds_objects) and not is_addition
+        kept = {name for owner in owners for name in fit.parts[owner].matched}
+        return _mentions(names, kept) or not _mentions(names, added)
+
+
+def _mentions(names: set[str], parts: set[str]) -> bool:
+    """Return whether the names of an `Outline` have one of some parts, also as a text."""
+    return not names.isdisjoint({*parts, *map(spell_text, parts)})

@@ -29,9 +29,14 @@ _CHECKING_KEYWORDS: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "max_digits", "decimal_places"}
     | {"min_length", "max_length", "pattern", "strict", "validator", "converter"}
     | {"strip_whitespace", "to_lower", "to_upper"}
-    | {"str_strip_whitespace", "str_to_lower", "str_to_upper"}
 )
 """With these keywords, a declaration lets pydantic or attrs refuse or change a value."""
+_CHECKING_SETTINGS: Final = (
+    *("str_strip_whitespace", "str_to_lower", "str_to_upper", "str_min_length", "str_max_length"),
+    *("strict", "extra", "frozen", "validate_assignment", "coerce_numbers_to_str"),
+)
+"""These settings of a pydantic model do the same."""
+_CONFIG: Final = "model_config"
 _SELF: Final = "self."
 """Stands before a name that the code has looked up on the state machine itself."""
 
@@ -91,6 +96,7 @@ class _CommandCode(UsedCode):
         for kind in kinds:
             bases = self._bases_by_kind.setdefault(kind.__name__, set())
             bases.update(base.__name__ for base in kind.__mro__)
+        self._settings = {kind.__name__: _extract_settings(kind) for kind in kinds}
         self._stored_classes = set().union(*self._bases_by_kind.values())
         self.class_names = set(self._bases_by_kind)
         self._stripped: dict[ast.AST, ast.AST] = {}
@@ -139,7 +145,7 @@ class _CommandCode(UsedCode):
         if not isinstance(node, ast.AnnAssign):
             return False
         is_stored = getattr(scope.node, "name", None) in self._stored_classes
-        is_constant = "ClassVar" in map(_last_name, ast.walk(node.annotation))
+        is_constant = "ClassVar" in map(last_name, ast.walk(node.annotation))
         return node.value is None or (is_stored and not is_constant)
 
     def _add_statement(self, scope: Scope, node: ast.AST) -> ast.AST:
@@ -158,10 +164,10 @@ class _CommandCode(UsedCode):
                 self._attributes.add(inner.attr)
                 name = _SELF + inner.attr if _is_self(inner.value) else inner.attr
                 self._names += [(one, name) for one in self._stored_holders.get(inner.attr, ())]
-            elif isinstance(inner, ast.Name) and inner.id not in local_names:
-                self._look_up(scope, inner.id)
+            elif _is_read(inner) and last_name(inner) not in local_names:
+                self._look_up(scope, last_name(inner))
             if isinstance(inner, ast.Name | ast.Attribute) and not isinstance(node, ast.expr):
-                self._add_validators(_last_name(inner))
+                self._add_validators(last_name(inner))
         return stripped
 
     def _add_validators(self, class_name: str) -> None:
@@ -173,6 +179,9 @@ class _CommandCode(UsedCode):
             if getattr(holder.node, "name", None) == base
         ]
         for holder in holders:
+            settings = self._settings.get(getattr(holder.node, "name", ""))
+            if settings is not None:
+                self._building.add(self._add_statement(holder, settings))
             for name, nodes in holder.bindings.items():
                 for node in nodes:
                     if node not in self._checks:
@@ -238,10 +247,10 @@ class _ModuleStripper(ast.NodeTransformer):
 
 def _extract_checks(declaration: ast.AST) -> ast.AST | None:
     """Return the limits and validators in an attribute's declaration, as an assignment to it."""
-    if not isinstance(declaration, ast.AnnAssign | ast.Assign):
+    if not isinstance(declaration, ast.AnnAssign | ast.Assign) or name_of(declaration) == _CONFIG:
         return None
     calls = [node for node in ast.walk(declaration) if isinstance(node, ast.Call)]
-    validators: list[ast.expr] = [call for call in calls if _last_name(call).endswith("Validator")]
+    validators: list[ast.expr] = [call for call in calls if last_name(call).endswith("Validator")]
     limits = [one for call in calls for one in call.keywords if one.arg in _CHECKING_KEYWORDS]
     if not (validators or limits):
         return None
@@ -250,29 +259,44 @@ def _extract_checks(declaration: ast.AST) -> ast.AST | None:
     return ast.Assign([ast.Name(name_of(declaration), ast.Store())], checks)
 
 
+def _extract_settings(kind: type) -> ast.AST | None:
+    """Do the same for the settings of a model, which its source can spell in four ways."""
+    config = getattr(kind, _CONFIG, None)
+    if not isinstance(config, dict):
+        return None
+    settings = [f"{name}={config[name]!r}" for name in _CHECKING_SETTINGS if name in config]
+    if not settings:
+        return None
+    return ast.Assign([ast.Name(_CONFIG, ast.Store())], ast.Constant(" ".join(settings)))
+
+
 def _walk_without_tasks(node: ast.AST) -> Iterator[ast.AST]:
     """Yield the nodes of a statement, except those that name the task of an `enqueue`."""
     waiting = [node]
     for inner in waiting:
         yield inner
         children = list(ast.iter_child_nodes(inner))
-        if isinstance(inner, ast.Call) and _last_name(inner) == "enqueue" and inner.args:
+        if isinstance(inner, ast.Call) and last_name(inner) == "enqueue" and inner.args:
             children.remove(inner.args[0])
         waiting += children
 
 
-def _last_name(node: ast.AST) -> str:
+def last_name(node: ast.AST) -> str:
     """Return `c` for `c`, `a.b.c` and `a.c(…)`."""
     named = node.func if isinstance(node, ast.Call) else node
     return named.attr if isinstance(named, ast.Attribute) else getattr(named, "id", "")
 
 
+def _is_read(node: ast.AST) -> bool:
+    return isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
+
+
 def _is_self(node: ast.AST) -> bool:
-    return _last_name(node) in ("self", "super")
+    return last_name(node) in ("self", "super")
 
 
 def _is_own_decorator(node: ast.AST) -> bool:
-    return _last_name(node) in _OWN_DECORATORS
+    return last_name(node) in _OWN_DECORATORS
 
 
 def _has_own_decorator(node: ast.AST) -> bool:
@@ -280,8 +304,8 @@ def _has_own_decorator(node: ast.AST) -> bool:
 
 
 def _is_validator(node: ast.AST) -> bool:
-    return any(_last_name(one).endswith("validator") for one in getattr(node, "decorator_list", ()))
+    return any(last_name(one).endswith("validator") for one in getattr(node, "decorator_list", ()))
 
 
 def _is_task(node: ast.AST) -> bool:
-    return any(_last_name(one) == "task" for one in getattr(node, "decorator_list", ()))
+    return any(last_name(one) == "task" for one in getattr(node, "decorator_list", ()))

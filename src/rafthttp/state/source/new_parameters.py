@@ -141,6 +141,8 @@ class _Reduction:
         match node:
             case ast.IfExp():
                 return [node.body, node.orelse] if self._is_new(node.test) else []
+            case ast.Subscript(slice=ast.Slice() as bounds):
+                return [node.value] if self._is_new(bounds) else []
             case ast.BinOp(op=ast.Div() | ast.FloorDiv(), right=ast.Constant(value=100)):
                 return [node.left]  # as in `price * (100 - percent) // 100`
             case ast.BinOp():

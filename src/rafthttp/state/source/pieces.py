@@ -26,6 +26,7 @@ class Outline(NamedTuple):
     Attributes:
         shape: a checksum that ignores all names, so that no rename changes it.
         names: in their order. A text that could be a name, such as a key, is there by `spell_text`.
+            So are its numbers and operators, which a shortened statement cannot gain.
     """
 
     shape: str
@@ -97,6 +98,8 @@ def outline_of(syntax: ast.AST) -> Outline:
             case ast.Constant(value=str(text)) if text.isascii() and text.isidentifier():
                 names.append(spell_text(text))
                 node.value = "_"
+            case ast.Constant(value=int() | float()) | ast.operator() | ast.cmpop():
+                names.append(spell_text(checksum_of(node)))
             case ast.MatchClass():
                 names += node.kwd_attrs
                 node.kwd_attrs = ["_"] * len(node.kwd_attrs)

@@ -21,7 +21,7 @@ from rafthttp.state.values.annotations.names import FIELDS, owner_of_command
 
 def explain_edit(fit: Comparison, version: int, oldest: int) -> str | None:
     """Return the refusal of a program with an edited command, or None."""
-    if version != fit.active.version:
+    if version != fit.active.version or not fit.active.sources:
         return None
     rolling = f"`version = {version + 1}` and `oldest = {oldest or version}`"
     if stale := next(find_stale_names(fit), None):

@@ -62,6 +62,8 @@ class MarkedShops(MarkedHosts):
         self.on_moment: Callable[[str], None] = lambda _: None
         self.backups: dict[int, bytes] = {}
         self._delayed: list[_DelayedCall] = []
+        self._overtaken: set[int] = set()
+        """The numbers of the delayed calls that a conversion has overtaken."""
         self.reminders = Reminders(self)
         self._guests = Guests(self, self.reminders)
 
@@ -211,12 +213,14 @@ class MarkedShops(MarkedHosts):
             result = late.read_answer(answer)
         except VersionError:
             self.seen[f"late {late.request.kind} refused"] += 1
+            if self.ledger.program.converts(late.version, self.ledger.version):
+                self._overtaken.add(late.request.number)
             raise
         except ResultUnavailableError:
-            applied_under = self.ledger.version_of(late.request.number)
-            if not self.ledger.program.converts(late.version, applied_under):
-                raise
-            result = self.ledger.call_of(late.request.number).count
+            result = None  # only a conversion withholds it, and then the check below fails
+        applied_under = self.ledger.version_of(late.request.number)
+        if self.ledger.program.converts(late.version, applied_under):
+            raise InvariantError(f"late calls: {late.request} of version {late.version} is applied")
         self.seen["late call applied"] += is_of_earlier_version
         return result
 
@@ -240,6 +244,7 @@ class MarkedShops(MarkedHosts):
         version = self.ledger.version
         has_reason = (
             request.is_outdated(program, version)
+            or request.number in self._overtaken
             or (bool(request.fax) and program.has("remove", version))
             or (isinstance(error, DeletedCommandError) and request.kind == "tip")
         )

@@ -23,6 +23,7 @@ from rafthttp.raft.runtime.log.stored_state import HARD_STATE
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import Configuration, Server, Suffrage
 from rafthttp.state.builtin.versions import OLDEST_SERVED
+from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.replica import active_rules
 from rafthttp.version import VERSION
 
@@ -53,6 +54,7 @@ def earlier_release():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ClusterState, "version", OLDEST_SERVED - 1)
         patch.setattr(active_rules, "OLDEST_SERVED", 0)
+        patch.setattr(Definition, "command_pieces", [])  # it has recorded no source
         patch.setattr(own_report, "VERSION", "0.11.0")
         yield
 

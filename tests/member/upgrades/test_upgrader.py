@@ -54,9 +54,14 @@ def earlier_release():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ClusterState, "version", OLDEST_SERVED - 1)
         patch.setattr(active_rules, "OLDEST_SERVED", 0)
-        patch.setattr(Definition, "command_pieces", [])  # it has recorded no source
         patch.setattr(own_report, "VERSION", "0.11.0")
         yield
+
+
+@pytest.fixture
+def unrecorded_source(monkeypatch):
+    """0.11 has recorded no source, so the override in `NextShop` counts as no edit."""
+    monkeypatch.setattr(Definition, "command_pieces", [])
 
 
 def active_version(node):
@@ -95,6 +100,7 @@ def data_dirs(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("unrecorded_source")
 async def test_a_majority_upgrades_despite_a_hold_and_a_dead_member(tmp_path):
     async with stopped_members(tmp_path) as nodes:
         assert len(data_dirs(tmp_path)) == 3
@@ -221,6 +227,7 @@ def test_only_the_previous_release_with_its_own_version_active_may_be_a_peer(pee
     assert peer.why_too_old() == release
 
 
+@pytest.mark.usefixtures("unrecorded_source")
 def test_the_upgrade_leaves_a_pending_release_and_its_values_as_they_are():
     with earlier_release():
         members = Members(Shop)

@@ -8,7 +8,7 @@ from harness.state.linked_copies import LinkedHost
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call
 from harness.waiting import until
-from rafthttp import AsyncClient, Node, TimedOutError, VersionError
+from rafthttp import AsyncClient, Node, PausedError, TimedOutError, VersionError
 from rafthttp.node.web.failed_requests import Visit
 from rafthttp.state.builtin.versions import Versions
 
@@ -40,7 +40,7 @@ async def test_an_old_worker_of_a_new_member_tells_of_the_pause(tmp_path):
         await host.start(Node(EuroShop, data_dir=tmp_path), is_successor=True)
         worker = await host.add(CentShop)
         await worker.call(Versions.end_pause, 0)  # it ends nothing, but opens the session
-        with pytest.raises(TimedOutError, match="this worker runs another program") as caught:
+        with pytest.raises(PausedError) as caught:
             await worker.call(CentShop.add, 100, timeout=1)
         assert is_maintenance(caught.value)
 

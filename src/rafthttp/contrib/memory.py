@@ -9,6 +9,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.interpreter.generations import generation
+from rafthttp.raft.support.green_threads import call_locked
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -25,7 +26,14 @@ class _Memory:
 
         self.node: Node[Any] = Node()
         self.test: object = None
-        self.mutex = threading.Lock()
+        self.mutex = threading.RLock()
+
+    def run_for_current_test(self) -> None:
+        """Start the member, after stopping that of an earlier test."""
+        if self.test != (test := _current_test(self.test)):
+            self.test = test
+            self.node.process.end_thread()
+        self.node.process.run_on_thread("an adapter for tests uses the node")
 
 
 _memories: Final[dict[int, _Memory]] = {}
@@ -37,11 +45,7 @@ _unittest_runs: Final = [0]
 def member_in_memory() -> Node[Any]:
     """Return the node, which runs with the state of the current test."""
     memory = _memories.get(generation()) or _memories.setdefault(generation(), _Memory())
-    with memory.mutex:
-        if memory.test != (test := _current_test(memory.test)):
-            memory.test = test
-            memory.node.process.end_thread()
-        memory.node.process.run_on_thread("an adapter for tests uses the node")
+    call_locked(memory.mutex, memory.run_for_current_test)
     return memory.node
 
 

@@ -14,6 +14,7 @@ from rafthttp.interpreter.generations import generation
 from rafthttp.raft.errors import Outcome, ShutdownError
 from rafthttp.raft.support.green_threads import GreenFuture, call_locked, thread_lock, uses_gevent
 from rafthttp.raft.support.threads import run_on_thread
+from rafthttp.support.thread_loop import new_thread_loop
 
 _R = TypeVar("_R")
 
@@ -27,16 +28,10 @@ class LoopThread:
 
     Args:
         open_parts: runs on the thread, and pushes the cleanup of its parts on the stack.
-        make_loop: makes the event loop, in place of asyncio's default.
     """
 
-    def __init__(
-        self,
-        open_parts: Callable[[AsyncExitStack], Awaitable[None]],
-        make_loop: Callable[[], asyncio.AbstractEventLoop] | None = None,
-    ) -> None:
+    def __init__(self, open_parts: Callable[[AsyncExitStack], Awaitable[None]]) -> None:
         self._open_parts = open_parts
-        self._make_loop = make_loop
         self._generation = generation()
         self._started: Future[None] = _new_future()
         self._ended: Future[None] = _new_future()
@@ -136,7 +131,7 @@ class LoopThread:
 
     def _run_loop(self) -> None:
         try:
-            with asyncio.Runner(loop_factory=self._make_loop) as runner:
+            with asyncio.Runner(loop_factory=new_thread_loop) as runner:
                 runner.run(self._keep_parts_open())
         except BaseException as error:
             if self._started.done():

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from rafthttp.node.loop_thread import LoopThread
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.support.thread_loop import new_thread_loop
 
 _HEAD_BYTES_MAX: Final = 1 << 16
 CHUNK_BYTES: Final = 1 << 18
@@ -97,7 +96,7 @@ class RelayOnThread(MemberRelay):
     def __init__(self, target: int, is_cut: Callable[[str], bool]) -> None:
         super().__init__(target, is_cut)
         self._port = 0
-        self._thread = LoopThread(self._open_on_thread, new_thread_loop)
+        self._thread = LoopThread(self._open_on_thread)
 
     async def listen(self, port: int) -> None:
         """Begin to accept connections."""

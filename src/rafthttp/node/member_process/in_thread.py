@@ -31,7 +31,7 @@ from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
-from rafthttp.support.thread_loop import new_thread_loop
+from rafthttp.raft.support.green_threads import call_locked
 from rafthttp.support.variables import refuse_misspelt_variables
 from rafthttp.system import HAS_MEMBER_PROCESS
 
@@ -53,7 +53,7 @@ class MemberThread:
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
-        self._mutexes: dict[int, threading.Lock] = {}
+        self._mutexes: dict[int, threading.RLock] = {}
         """Each process has a lock under its generation, because a forked child may inherit a lock
         that is held."""
         self._cleanup: ExitStack | None = None
@@ -76,17 +76,17 @@ class MemberThread:
 
         The start logs a warning, unless there is a `reason` or the process has the role `test`.
         """
-        with self._get_mutex():
-            if reason is None and given_role() is ProcessRole.TEST:
-                reason = "it was given the role test"
-            is_asked = reason is not None
-            if self._cleanup is None and self._node.process.runner.serving is None:
-                self._start_member(
-                    reason or "a test or a test client uses the node", is_asked=is_asked
-                )
-                _implicit_members.add(self)
-                if not is_asked:
-                    _log.warning("a test or a test client runs here, and gets a member in memory")
+        call_locked(self._get_mutex(), self._start_if_stopped, reason)
+
+    def _start_if_stopped(self, reason: str | None) -> None:
+        if reason is None and given_role() is ProcessRole.TEST:
+            reason = "it was given the role test"
+        is_asked = reason is not None
+        if self._cleanup is None and self._node.process.runner.serving is None:
+            self._start_member(reason or "a test or a test client uses the node", is_asked=is_asked)
+            _implicit_members.add(self)
+            if not is_asked:
+                _log.warning("a test or a test client runs here, and gets a member in memory")
 
     def enter(self) -> None:
         """Begin the block of `with node:`.
@@ -114,10 +114,12 @@ class MemberThread:
             self._is_in_block = False
             self._stop_member()
 
-    def _get_mutex(self) -> threading.Lock:
+    def _get_mutex(self) -> threading.RLock:
         """Return the lock of this process. In a forked child, first forget the parent's member."""
         own_generation = generation()
-        new_mutex = threading.Lock()
+        if own_generation in self._mutexes:
+            return self._mutexes[own_generation]
+        new_mutex = threading.RLock()
         with new_mutex:
             mutex = self._mutexes.setdefault(own_generation, new_mutex)
             if mutex is new_mutex and self._cleanup is not None:
@@ -142,9 +144,7 @@ class MemberThread:
             )
             stack.callback(setattr, runner, "caller_starts_jobs", runner.caller_starts_jobs)
             runner.caller_starts_jobs = is_django_test
-            # freezegun would stop the timers of asyncio's default loop.
-            make_loop = new_thread_loop if "freezegun" in sys.modules else None
-            thread = LoopThread(self._open_parts, make_loop)
+            thread = LoopThread(self._open_parts)
             thread.start()
             stack.callback(thread.stop)
             self._cleanup = stack.pop_all()

@@ -22,7 +22,6 @@ from rafthttp.node.served import ServedNode
 from rafthttp.node.threaded.http_server import OWN_PORT_ADVICE, SharedPort
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftHttpError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.support.thread_loop import new_thread_loop
 from rafthttp.support.tracebacks import ShortTraceback
 from rafthttp.support.wrong_with import WrongWith
 from rafthttp.system import HAS_MEMBER_PROCESS
@@ -44,7 +43,7 @@ class ThreadedMember:
     def __init__(self, node: ServedNode, listen: str | None = None) -> None:
         self._node = node
         self._listen = None if listen is None else _parse_listen(listen)
-        self._thread = LoopThread(self._open_parts, new_thread_loop)
+        self._thread = LoopThread(self._open_parts)
         self._passed = PassedSockets(node)
         self._shared_port = SharedPort(node.paths, self._take_connection)
 
@@ -61,7 +60,7 @@ class ThreadedMember:
             )
         self._node.process.host.default_dir.is_served = True
         self._passed = PassedSockets(self._node)
-        self._thread = LoopThread(self._open_parts, new_thread_loop)
+        self._thread = LoopThread(self._open_parts)
         with ShortTraceback(RaftHttpError):
             self._thread.start()
         at_exit(self._thread.stop)  # a block on a daemon thread never ends

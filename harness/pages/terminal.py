@@ -117,7 +117,8 @@ class Terminal:
         if "10.0.0." in text:
             _need_several_loopback_addresses()
         text = text.replace("10.0.0.", "127.0.0.")
-        return re.sub(r"\b8[01]0\d\b", lambda port: self._ports[port[0]], text)
+        # `rafthttp reload` takes the id of a process, which may look like a port.
+        return re.sub(r"(?<!reload )\b8[01]0\d\b", lambda port: self._ports[port[0]], text)
 
     def run(
         self, code: str, *, started: Callable[[], object] = lambda: None, exit_code: int = 0

@@ -10,7 +10,6 @@ from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.ended_run import keeping_runs
 from rafthttp.node.member_process.in_thread import end_unasked_members
-from rafthttp.testing.determinism.summary import Summary
 from rafthttp.testing.mistakes.summary import MistakeSummary
 
 
@@ -22,9 +21,8 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
     `async with node:`, and for the adapters of Django and `limits`. A node that the test leaves
     running is stopped.
 
-    pytest's summary names the test's commands that store or return a value from a clock or a random
-    source, as each member would get another one. It also names a field that is changed outside a
-    command, and an enqueued task that no node declares. That fails no test.
+    pytest's summary names a field that is changed outside a command, and an enqueued task that no
+    node declares. That fails no test.
     """
     end_unasked_members()
     for node in all_nodes():
@@ -41,7 +39,6 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
         )
     with (
         use_role(ProcessRole.TEST),
-        Summary.of(pytestconfig).observing(),
         MistakeSummary.of(pytestconfig).watching(),
         keeping_runs(),
     ):

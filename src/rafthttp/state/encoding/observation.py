@@ -1,16 +1,13 @@
 """Let a fixture of pytest see which commands its test calls, and what happens to the state.
 
-A node looks for observers when it prepares its commands, so its usual path has no check for them.
+A node looks for watchers when it prepares its commands, so its usual path has no check for them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from typing import Any, Final, Protocol, TypeAlias
-
-Observer: TypeAlias = Callable[[Any, Callable[..., Any], tuple[Any, ...], Mapping[str, Any]], None]
-"""Gets the class, the function and the arguments of a command that is about to run."""
+from typing import Any, Final, Protocol
 
 
 class Watcher(Protocol):
@@ -35,27 +32,8 @@ class Watcher(Protocol):
         """Note that a command has enqueued a task without a node, as in a unit test."""
 
 
-_observers: Final[list[Observer]] = []
 watchers: Final[list[Watcher]] = []
 """It is empty outside tests."""
-
-
-@contextmanager
-def observed_by(observer: Observer) -> Iterator[None]:
-    """Report plain calls of commands, and the commands of the nodes that start in this block."""
-    _observers.append(observer)
-    try:
-        yield
-    finally:
-        _observers.remove(observer)
-
-
-def report(
-    machine: type, function: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]
-) -> None:
-    """Report a command that is about to run."""
-    for observer in _observers:
-        observer(machine, function, args, kwargs)
 
 
 @contextmanager
@@ -87,13 +65,10 @@ def reporting(
     run: Callable[..., Any], machine: Any, function: Callable[..., Any], names: Collection[str]
 ) -> Callable[..., Any]:
     """Return `run`, which takes a command's arguments by position, with reports if they are due."""
-    if not (_observers or watchers):
+    if not watchers:
         return run
-    is_of_library = str(function.__module__).startswith("rafthttp.")
 
     def report_and_run(*values: Any) -> Any:
-        if not is_of_library:
-            report(type(machine), function, (), dict(zip(names, values, strict=False)))
         present = tuple(watchers)
         for watcher in present:
             watcher.before_command(machine)

@@ -33,14 +33,14 @@ class Seats(StateMachine):
     def book(self, seat: str, user: str) -> None:
         self.taken[seat] = user
 
-    @command
+    @command(trusted=True)
     def forget_the_rules(self, rule: str) -> None:
         if rule == "clock":
             self.seen.append(time.time())
         else:
             self.note = {"a set"} if rule == "set" else None
 
-    @query
+    @query(trusted=True)
     def take_one(self) -> None:
         self.taken["A1"] = "a query"
 

@@ -30,7 +30,7 @@ class Seats(StateMachine):
     def book(self, seat: str) -> None:
         self.taken.append(seat)
 
-    @command
+    @command(trusted=True)
     def clock(self) -> None:
         self.note = time.time()
 
@@ -42,7 +42,7 @@ class Seats(StateMachine):
     def seats(self) -> list[str]:
         return self.taken
 
-    @query
+    @query(trusted=True)
     def take_one(self) -> None:
         self.taken.append("by a query")
 

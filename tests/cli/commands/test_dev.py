@@ -185,7 +185,7 @@ class Tags(StateMachine):
     def add(self) -> None:
         self.tags.append({"a set"})
 
-    @query
+    @query(trusted=True)
     def last(self) -> None:
         self.tags.pop()
 

@@ -60,7 +60,7 @@ class Shop(StateMachine):
     def mistake(self) -> None:
         self.enqueue("receipt", Unnamed(1))
 
-    @query
+    @query(trusted=True)
     def peek(self) -> None:
         self.enqueue("receipt")
 

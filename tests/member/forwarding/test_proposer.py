@@ -143,7 +143,7 @@ async def test_only_the_latest_envelopes_are_kept(monkeypatch):
 class Files(StateMachine):
     count: int = 0
 
-    @command
+    @command(trusted=True)
     def add(self, content: bytes) -> int:
         self.count += 1
         if content.endswith(b"!"):

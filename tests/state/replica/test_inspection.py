@@ -29,7 +29,7 @@ class Notes(StateMachine):
     def count(self) -> int:
         return len(self.notes)
 
-    @query
+    @query(trusted=True)
     def take(self) -> None:
         self.notes.pop()
 

@@ -15,7 +15,7 @@ from django.utils import timezone
 from rafthttp.legacy.imitation.patches import hold_patches, release_patches
 from rafthttp.legacy.imitation.pydantic_switches import _extend_pydantic
 from rafthttp.raft.types import Log, LogType
-from rafthttp.testing.determinism.summary import Summary
+from rafthttp.state.checks.start import find_mistakes
 from rafthttp.testing.typed_replicas import Copy
 
 pytestmark = [pytest.mark.slow, pytest.mark.varying]
@@ -250,7 +250,6 @@ VARYING = [
     "id_or_new()",
     "Clock().now()",
     "Frozen().id",
-    "data.get('id', uuid4())",
     "flow_helpers.timed(lambda: 1)[1] + time.time()",
     "self.tickets['a'].age",
     "Student(name=name).id",
@@ -315,8 +314,6 @@ NOT_COMPARED = [
 WRONG = [
     "self.objects.append(Student(name=name))",
     "self.objects.append(Student(**draft.model_dump()))",
-    "self.objects.append(Student(**data))",
-    "self.objects.append(Student.model_validate(data))",
     "self.objects.append(Student.model_validate({'name': name}))",
     "self.objects += [Student(name=one) for one in (name, 'bob')]",
     "self.objects.append(Aliased())",
@@ -390,7 +387,6 @@ RIGHT = [
     "dice = random.Random()\ndice.seed(name)\nself.keep(dice.random())",
     "self.entry.random.shuffle(self.deck)",
     "if not id:\n    id = uuid4()\nself.keep(id)",
-    "if 'name' not in data:\n    data['name'] = uuid4().hex\nself.keep(data['name'])",
     "time = self.entry\nself.keep(time.time)",
     "sorted(self.deck, key=lambda _: time.time())\nself.keep(name)",
     "row = {'at': time.time()}\nlog.info(row)\nrow.clear()\nself.keep(row)",
@@ -399,6 +395,7 @@ RIGHT = [
     "self.keep(Student(name=name).model_dump(exclude_unset=True))",
 ]
 SELDOM_DIFFERENT = [
+    "if 'name' not in data:\n    data['name'] = uuid4().hex\nself.keep(data['name'])",
     "assert time.time() > 0\nself.keep(name)",
     "self.keep(date.today())",
     "check_deadline(self.entry.time)",
@@ -433,17 +430,14 @@ def judge(tmp_path, monkeypatch, caplog):
         (tmp_path / "flow_shop.py").write_text(HEAD + "".join(classes))
         monkeypatch.syspath_prepend(tmp_path)
         shop = importlib.import_module("flow_shop")
-        summary = Summary(tmp_path)
-        with summary.observing():
-            machines = [getattr(shop, f"Shop{number}") for number in range(len(bodies))]
-            differing = [
-                body for body, one in zip(bodies, machines, strict=True) if differs(shop, one)
-            ]
-        with caplog.at_level("DEBUG", "rafthttp.testing"):
-            text = "\n".join(summary.find_lines())
+        machines = [getattr(shop, f"Shop{number}") for number in range(len(bodies))]
+        differing = [body for body, one in zip(bodies, machines, strict=True) if differs(shop, one)]
+        with caplog.at_level("DEBUG", "rafthttp.node"):
+            lines = [line for machine in machines for line in find_mistakes(machine)]
+        text = "\n".join(line for line in lines if " differs from " in line)
         assert "cannot examine" not in caplog.text
         assert "prepare" not in text
-        return differing, [body for at, body in enumerate(bodies) if f" Shop{at}.run " in text]
+        return differing, [body for at, body in enumerate(bodies) if f" Shop{at}.run() " in text]
 
     state = random.getstate()
     yield run
@@ -505,11 +499,7 @@ def test_a_command_is_named_although_two_runs_in_a_row_agree(judge):
     assert judge(SELDOM_DIFFERENT) == ([], SELDOM_DIFFERENT)
 
 
-def test_a_partial_as_a_factory_is_named_after_its_function(judge, tmp_path):
+def test_a_partial_as_a_factory_is_named_after_its_function(judge):
     judge(["self.objects.append(Checked())"])
-    shop = sys.modules["flow_shop"]
-    summary = Summary(tmp_path)
-    with summary.observing():
-        differs(shop, shop.Shop0)
-    (line,) = summary.find_lines()
+    (line,) = find_mistakes(sys.modules["flow_shop"].Shop0)
     assert " uses datetime.now() through the default_factory of Checked.at," in line

@@ -8,58 +8,66 @@ from __future__ import annotations
 import ast
 import sys
 from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
+from rafthttp.state.checks.budget import Budget
+from rafthttp.state.checks.determinism.arguments import make_calls
+from rafthttp.state.checks.determinism.calls import Call, Writes
+from rafthttp.state.checks.determinism.expressions import Expressions, combine
+from rafthttp.state.checks.determinism.objects import Objects
+from rafthttp.state.checks.determinism.values import Cause, Value, either
+from rafthttp.state.checks.functions import UNKNOWN, Function, Functions, static_attribute
+from rafthttp.state.encoding.methods import Method
 from rafthttp.state.machine import StateMachine
-from rafthttp.testing.determinism.calls import Call, Writes
-from rafthttp.testing.determinism.expressions import Expressions, combine
-from rafthttp.testing.determinism.functions import Function, Functions, static_attribute
-from rafthttp.testing.determinism.objects import Objects
-from rafthttp.testing.determinism.values import UNKNOWN, Cause, Value, either
 
 _DEPTH_MAX: Final = 10
-_CALLS_MAX: Final = 1000
-"""A command's helpers are followed so deep and so often. Each call may branch into further ones."""
+"""A command's helpers are followed so deep."""
 _REPEATS_MAX: Final = 20
-"""Of one helper, so that a few that call each other leave calls for the rest of the command."""
+"""Of one helper, so that a few that call each other leave steps for the rest of the command."""
 
 
 def find_causes(
-    machine: type[StateMachine], command: Callable[..., Any], call: Call, functions: Functions
+    machine: type[StateMachine], method: Method, functions: Functions, budget: Budget
 ) -> list[Cause]:
     """Return the clocks and random sources that make a command differ between members."""
-    run = _Run(machine, functions)
-    result = run.objects.call(
-        Value(known=command), call.with_first(Value(kind=machine, is_state=True))
-    )
-    compared = [*run.writes.values, result]
-    return list(dict.fromkeys(cause for value in compared for cause in value.causes()))
+    if functions.read(method.function) is None:
+        return []
+    causes: list[Cause] = []
+    for call in make_calls(method, budget):
+        run = _Run(machine, functions, budget)
+        result = run.objects.call(
+            Value(known=method.function), call.with_first(Value(kind=machine, is_state=True))
+        )
+        compared = Value(parts=dict(enumerate([*run.writes.values, result])))
+        causes += compared.causes()
+    return list(dict.fromkeys(causes))
 
 
 class _Run:
     """One call of a command."""
 
-    def __init__(self, machine: type[StateMachine], functions: Functions) -> None:
+    def __init__(self, machine: type[StateMachine], functions: Functions, budget: Budget) -> None:
+        self._budget = budget
         self.writes = Writes()
         self.objects = Objects(machine, functions, self.writes, self._follow)
         self._entered: list[ast.AST] = []
-        self._call_count = 0
         self._repeats = Counter[ast.AST]()
 
     def _follow(self, function: Function, call: Call) -> Value:
-        is_too_far = len(self._entered) >= _DEPTH_MAX or self._call_count >= _CALLS_MAX
+        is_too_far = len(self._entered) >= _DEPTH_MAX
         is_too_often = self._repeats[function.definition] >= _REPEATS_MAX
         if is_too_far or is_too_often or function.definition in self._entered:
             return Value()
-        self._call_count += 1
+        self._budget.spend(function.size)
         self._repeats[function.definition] += 1
         self._entered.append(function.definition)
         expressions = Expressions(function, _variables(function, call), self.objects, self.writes)
         if isinstance(function.definition, ast.Lambda):
             result = expressions.value_of(function.definition.body)
         else:
-            result = _Body(expressions, self.writes, call).result_of(function.definition.body)
+            body = _Body(expressions, self.writes, call, self._budget)
+            result = body.result_of(function.definition.body)
         self._entered.pop()
         return result
 
@@ -67,11 +75,11 @@ class _Run:
 def _variables(function: Function, call: Call) -> dict[str, Value]:
     """Return the local variables of a function at the beginning of a call."""
     arguments = function.definition.args
-    positional = [argument.arg for argument in [*arguments.posonlyargs, *arguments.args]]
+    positional = function.positional_names
     given = dict(zip(positional, call.positional, strict=False)) | call.keywords
-    variables = {name: Value(is_given=True) for name in _bound_names(function.definition)}
+    variables = {name: Value(is_given=True) for name in function.local_names}
     if call.is_complete:
-        variables.update(function.defaults)
+        variables.update({name: Value(known=one) for name, one in function.defaults.items()})
     for name in [*positional, *(argument.arg for argument in arguments.kwonlyargs)]:
         if name in given:
             variables[name] = given.pop(name).given()
@@ -82,22 +90,13 @@ def _variables(function: Function, call: Call) -> dict[str, Value]:
     return variables
 
 
-def _bound_names(definition: ast.AST) -> list[str]:
-    names = []
-    for node in ast.walk(definition):
-        if isinstance(node, ast.arg):
-            names.append(node.arg)
-        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-            names.append(node.id)
-        elif isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.ClassDef) and node.name:
-            names.append(node.name)
-    return names
-
-
 class _Body:
     """The statements of one call of a function."""
 
-    def __init__(self, expressions: Expressions, writes: Writes, call: Call) -> None:
+    def __init__(
+        self, expressions: Expressions, writes: Writes, call: Call, budget: Budget
+    ) -> None:
+        self._budget = budget
         self._expressions = expressions
         self._writes = writes
         self._callers_condition = writes.condition
@@ -204,6 +203,7 @@ class _Body:
         after = before
         ends = []
         for branch in branches:
+            self._budget.spend(len(variables) // 5)
             self._expressions.variables = dict(variables)
             self._writes.condition = inside
             goes_on = self._run(branch)

@@ -14,13 +14,13 @@ from random import Random, SystemRandom
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final, NamedTuple
 
+from rafthttp.state.checks.determinism.calls import Call, Writes, call_function, call_method
+from rafthttp.state.checks.determinism.sources import FOR_RANDOM, advice_for, generator_of, owner_of
+from rafthttp.state.checks.determinism.values import CONSTANTS, Cause, InnerFunction, Value
+from rafthttp.state.checks.functions import UNKNOWN, Function, Functions, static_attribute
+from rafthttp.state.checks.records import Field, fields_of, model_validators
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.records import is_model
-from rafthttp.testing.determinism.calls import Call, Writes, call_function, call_method
-from rafthttp.testing.determinism.functions import Function, Functions, static_attribute
-from rafthttp.testing.determinism.records import Field, fields_of, model_validators
-from rafthttp.testing.determinism.sources import FOR_RANDOM, advice_for, generator_of, owner_of
-from rafthttp.testing.determinism.values import CONSTANTS, UNKNOWN, Cause, Value
 
 _OF_ZONES: Final = ("tzinfo", "tzname", "utcoffset")
 _AFTER_CONSTRUCTOR: Final = ("__post_init__", "__attrs_post_init__", "model_post_init")
@@ -119,7 +119,7 @@ class Objects:
         function = callee.known
         if function is UNKNOWN or function is None:
             return Value()
-        if type(function) is Function:
+        if type(function) is InnerFunction:
             return self._run(function, call)
         if type(function) is _Method:
             built = function.first

@@ -5,8 +5,7 @@ import sys
 
 import pytest
 
-from rafthttp.state.encoding import observation
-from rafthttp.testing.determinism.summary import Summary
+from rafthttp.state.checks.start import find_mistakes
 
 HEAD = """
 import dataclasses, time
@@ -31,7 +30,7 @@ COMMAND = """
 
 def many_commands(size):
     helpers = "".join(f"def make{number}():\n    return 1\n" for number in range(size))
-    return helpers, [f"make{number}()" for number in range(size)], None
+    return helpers, [f"make{number}()" for number in range(size)]
 
 
 def helpers_that_call_the_next_four_times(size):
@@ -39,7 +38,7 @@ def helpers_that_call_the_next_four_times(size):
         f"def make{number}():\n    return [{f'make{(number + 1) % size}(), ' * 4}]\n"
         for number in range(size)
     )
-    return helpers, ["make0()"], None
+    return helpers, ["make0()"]
 
 
 def nested_factories(size):
@@ -49,16 +48,10 @@ def nested_factories(size):
         classes += (
             f"@dataclasses.dataclass\nclass Part{number}:\n    left: {field}\n    right: {field}\n"
         )
-    return classes, [f"Part{size}()"], None
+    return classes, [f"Part{size}()"]
 
 
-def cyclic_argument(size):
-    argument = {}
-    argument.update({f"key{number}": argument for number in range(size)})
-    return "", ["given"], argument
-
-
-def count_steps(directory, name, helpers, values, argument):
+def count_steps(directory, name, helpers, values):
     commands = [COMMAND.format(number=number, value=value) for number, value in enumerate(values)]
     path = directory / f"{name}.py"
     path.write_text(f"{HEAD}{helpers}class Shop(Base):{''.join(commands)}")
@@ -66,7 +59,6 @@ def count_steps(directory, name, helpers, values, argument):
     machine = importlib.import_module(name).Shop
     machine._define()
     del sys.modules[name]
-    summary = Summary(directory)
     steps = 0
 
     def count(*_):
@@ -76,10 +68,7 @@ def count_steps(directory, name, helpers, values, argument):
     profile = sys.getprofile()
     sys.setprofile(count)
     try:
-        with summary.observing():
-            for number in range(len(values)):
-                observation.report(machine, getattr(machine, f"run{number}"), (argument,), {})
-        lines = summary.find_lines()
+        lines = find_mistakes(machine)
     finally:
         sys.setprofile(profile)
     assert len(lines) == len(values), "each command is still followed to its last line"
@@ -92,7 +81,6 @@ def count_steps(directory, name, helpers, values, argument):
         (many_commands, 80),
         (helpers_that_call_the_next_four_times, 5),
         (nested_factories, 5),
-        (cyclic_argument, 10),
     ],
 )
 def test_twice_the_size_takes_little_more_than_twice_the_steps(tmp_path, monkeypatch, case, size):

@@ -6,17 +6,17 @@ import ast
 from collections.abc import Hashable
 from importlib.util import resolve_name
 
-from rafthttp.testing.determinism.calls import Call, Writes
-from rafthttp.testing.determinism.functions import Definition, Function, static_attribute
-from rafthttp.testing.determinism.objects import Objects
-from rafthttp.testing.determinism.values import (
+from rafthttp.state.checks.determinism.calls import Call, Writes
+from rafthttp.state.checks.determinism.objects import Objects
+from rafthttp.state.checks.determinism.values import (
     ANY,
-    UNKNOWN,
+    InnerFunction,
     Value,
     computed_from,
     container_of,
     either,
 )
+from rafthttp.state.checks.functions import UNKNOWN, Definition, Function, static_attribute
 
 
 class Expressions(ast.NodeVisitor):
@@ -31,6 +31,7 @@ class Expressions(ast.NodeVisitor):
     ) -> None:
         self.variables = variables
         self._function = function
+        self._outer_values = function.outer_values if isinstance(function, InnerFunction) else {}
         self._objects = objects
         self._writes = writes
 
@@ -59,8 +60,8 @@ class Expressions(ast.NodeVisitor):
     def define(self, definition: Definition) -> Value:
         """Return a lambda or an inner function."""
         outer = self._function
-        variables = outer.outer_values | self.variables
-        return Value(known=Function(definition, outer.file, outer.outer_names, variables, {}))
+        variables = self._outer_values | self.variables
+        return Value(known=InnerFunction(definition, outer.file, outer.outer_names, {}, variables))
 
     def module_of(self, node: ast.ImportFrom) -> str:
         """Return the whole name of a module from which this function imports."""
@@ -78,7 +79,7 @@ class Expressions(ast.NodeVisitor):
 
     def visit_Name(self, node: ast.Name) -> Value:
         """Return a variable."""
-        value = self.variables.get(node.id) or self._function.outer_values.get(node.id)
+        value = self.variables.get(node.id) or self._outer_values.get(node.id)
         return value or Value(known=self._function.outer_names.get(node.id, UNKNOWN))
 
     def visit_NamedExpr(self, node: ast.NamedExpr) -> Value:

@@ -10,8 +10,8 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from rafthttp.testing.determinism.sources import owner_of
-from rafthttp.testing.determinism.values import (
+from rafthttp.state.checks.determinism.sources import owner_of
+from rafthttp.state.checks.determinism.values import (
     ANY,
     Value,
     computed_from,

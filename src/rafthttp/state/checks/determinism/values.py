@@ -6,7 +6,8 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
-UNKNOWN: Final = object()
+from rafthttp.state.checks.functions import UNKNOWN, Function
+
 ANY: Final = object()
 """The key of a container's items whose own keys are unknown."""
 
@@ -71,7 +72,7 @@ class Value:
             return None
         if type(self.known) in CONSTANTS:
             return bool(self.known)
-        return True if self.is_given else None
+        return True if self.is_given and self.kind is not bool else None
 
     def is_none(self) -> bool | None:
         """Return whether this value is None, or None if that is unknown."""
@@ -108,6 +109,13 @@ class Value:
             self.has_all_parts = False
             part = either([part, self.parts.get(ANY, part)])
         self.parts[key] = part
+
+
+@dataclass(eq=False)
+class InnerFunction(Function):
+    """A lambda or a function that another one defines, with the variables around it."""
+
+    outer_values: dict[str, Value]
 
 
 def computed_from(values: Iterable[Value]) -> Value:

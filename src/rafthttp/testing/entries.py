@@ -8,6 +8,7 @@ from typing import ParamSpec, TypeVar
 
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.definition import KIND, QUERY
+from rafthttp.state.encoding.observation import watched
 from rafthttp.state.machine import _EPOCH, Entry, StateMachine, _indexes, _query_entry
 
 _P = ParamSpec("_P")
@@ -55,7 +56,7 @@ def with_entry(
                 result = machine._ask(method.__name__, run)
             else:
                 log = Log(next(_indexes), 0, LogType.COMMAND, b"", appended_at_ns=time_ns)
-                result = machine._run(log, run, ())
+                result = machine._run(log, watched(run, machine, method.__name__), ())
         finally:
             machine._active_version = own_version
         return result

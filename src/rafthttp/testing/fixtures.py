@@ -10,7 +10,7 @@ from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.ended_run import keeping_runs
 from rafthttp.node.member_process.in_thread import end_unasked_members
-from rafthttp.testing.mistakes.summary import MistakeSummary
+from rafthttp.testing.mistakes.plugin import MistakePlugin
 
 
 @pytest.fixture
@@ -21,8 +21,9 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
     `async with node:`, and for the adapters of Django and `limits`. A node that the test leaves
     running is stopped.
 
-    pytest's summary names a field that is changed outside a command, and an enqueued task that no
-    node declares. That fails no test.
+    The test fails if a command raises after it has changed the state, or if a query changes the
+    state, unless that method has `trusted=True`. pytest's summary names an enqueued task that no
+    node declares, which fails no test.
     """
     end_unasked_members()
     for node in all_nodes():
@@ -39,7 +40,7 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
         )
     with (
         use_role(ProcessRole.TEST),
-        MistakeSummary.of(pytestconfig).watching(),
+        MistakePlugin.of(pytestconfig).watching(),
         keeping_runs(),
     ):
         try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import pytest
@@ -31,6 +30,10 @@ class Notes(StateMachine):
 
     @query(trusted=True)
     def take(self) -> None:
+        self.notes.pop()
+
+    @query(trusted=True)
+    def take_trusted(self) -> None:
         self.notes.pop()
 
 
@@ -72,16 +75,9 @@ async def test_a_check_that_was_put_off_needs_no_further_command(found, monkeypa
     await until(lambda: bool(found), "the set is reported")
 
 
-async def test_a_frequent_query_does_not_use_up_the_checks_of_another_one(found):
+def test_a_query_that_changes_the_state_is_reported_unless_it_is_trusted(found):
     members = Members(Notes)
-    for method in (Notes.add, Notes.count, Notes.count, Notes.take):
+    for method in (Notes.add, Notes.add, Notes.count, Notes.take_trusted, Notes.take):
         members.call(method)
     (finding,) = found
     assert finding.startswith("the query Notes.take() has changed the state")
-
-
-async def test_a_query_on_a_thread_is_not_blamed_as_commands_go_on_meanwhile(found):
-    members = Members(Notes)
-    members.call(Notes.add)
-    await asyncio.to_thread(members.first.state.take)
-    assert not found

@@ -6,14 +6,13 @@ It reads the whole state after each command and around each query, so no product
 from __future__ import annotations
 
 import time
-from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final
 
 from rafthttp.raft.support.tasks import running_loop
 from rafthttp.state.replica.active_rules import ActiveRules
-from rafthttp.state.replica.comparison import whole_checksum
+from rafthttp.state.replica.change_check import ChangeCheck
 from rafthttp.state.replica.snapshots import TrialSnapshot
 
 reporter: Callable[[str], None] | None = None
@@ -63,6 +62,7 @@ class Inspector:
 
     Attributes:
         findings: the first sentences that were reported.
+        changes: checks the queries.
     """
 
     def __init__(
@@ -71,8 +71,7 @@ class Inspector:
         self.findings: list[str] = []
         self._rules, self._reporter, self._is_paced = rules, report, is_paced
         self._commands = _CheckSchedule(is_paced)
-        self._queries = defaultdict[str, _CheckSchedule](lambda: _CheckSchedule(is_paced))
-        """By name, so that a frequent query does not use up the checks of a rare one."""
+        self.changes = ChangeCheck(self._report, is_limited=is_paced)
         self._unchecked: dict[str, int] = {}
         """The commands since the last check, with the last log index of each."""
         self._failure = ""
@@ -113,25 +112,3 @@ class Inspector:
                 f"{OF_COMMAND}{' or '.join(names)} has made a value that no snapshot can keep, in"
                 f" {failure}"
             )
-
-    @contextmanager
-    def around_query(self, name: str) -> Generator[None]:
-        """Check that a query changes nothing."""
-        pace = self._queries[name]
-        # While a query runs on another thread, commands may change the state.
-        if pace.seconds_left() or (self._is_paced and running_loop() is None):
-            yield
-            return
-        rules = next(iter(self._rules().of.values()))
-        before = whole_checksum(rules)
-        try:
-            yield
-        finally:
-            with pace.timed():
-                after = whole_checksum(rules)
-            if after != before:
-                self._report(
-                    f"the query {rules.machine._definition.name}.{name}() has changed the state, on"
-                    " this copy only. Make it a command, or let it work on a copy of the value. To"
-                    " read a missing key of a defaultdict adds it: use get()"
-                )

@@ -1,1 +1,1 @@
-"""Find mistakes by looking at what a test does with its nodes, for pytest's summary."""
+"""Find mistakes by looking at the commands and queries that a test calls."""

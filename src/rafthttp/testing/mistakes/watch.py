@@ -1,129 +1,94 @@
-"""`NodeWatch`: follows the nodes of one test, and collects their mistakes."""
+"""`CallWatch`: runs the commands and queries of one test, and collects their mistakes."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from typing import Any
 
 from rafthttp.features.queues.declared_tasks import list_tasks
+from rafthttp.features.queues.operations import Cancel
 from rafthttp.host.place.origin import all_nodes
+from rafthttp.state.encoding.methods import Method
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.testing.mistakes.changes import OutsideChanges
+from rafthttp.state.replica.change_check import ChangeCheck
+from rafthttp.state.replica.rules import ACTIVATE
 from rafthttp.testing.mistakes.tasks import SeenTasks
 
 
-class ChangedField(NamedTuple):
-    """A field that was changed outside a command, as `Shop.stock`, and the command before that."""
-
-    label: str
-    last_command: str
-
-
-class _Copy(NamedTuple):
-    node: Any
-    """Keeps the node's tasks alive until it stops."""
-    changes: OutsideChanges
-    tasks: SeenTasks
-
-
-def list_declared_tasks() -> set[str]:
-    """Return the names of the tasks that the nodes of this process declare."""
-    return {
-        task.name for node in all_nodes() for task in list_tasks(type(node.process.given.state))
-    }
-
-
-class NodeWatch:
-    """Implements `Watcher`.
-
-    It follows a copy from a restore or an activation on, which each start in memory has. Only the
-    commands that are prepared then report to it. A node that ran before the test is left out.
+class CallWatch:
+    """Follows the states of nodes, and those that the test has created without a node.
 
     Attributes:
-        changed_fields: is complete after `finish`, as are the others.
-        enqueued_tasks: the names of the tasks that the test has enqueued.
-        served_tasks: the names of the tasks that were declared or had a consumer.
+        findings: a sentence for each wrong change that has not failed the test yet.
     """
 
-    def __init__(self) -> None:
-        self.changed_fields: list[ChangedField] = []
-        self.enqueued_tasks: set[str] = set()
-        self.served_tasks: set[str] = set()
-        self._copies: dict[int, _Copy] = {}
-        """By the id of the application's state."""
-        self._tasks: dict[int, SeenTasks] = {}
-        """By the id of the library's state."""
-        self._plain_tasks: set[tuple[type, str]] = set()
+    def __init__(self, tasks: SeenTasks) -> None:
+        self.findings: set[str] = set()
+        self._tasks = tasks
+        self._check = ChangeCheck(self.findings.add, is_limited=True)
 
-    @contextmanager
-    def around_replacement(self, fsm: TypedFSM[Any]) -> Iterator[None]:
-        """Let a restore or an activation change the state (`Watcher.around_replacement`)."""
-        copy = self._copies.get(id(fsm.application)) or self._add_copy(fsm)
-        if copy is None:
-            yield
-            return
-        copy.tasks.look()
-        copy.changes.begin_change()
+    def run(self, machine: StateMachine, name: str, call: Callable[[], Any]) -> Any:
+        """Run a command or a query, as a `Watcher`."""
+        method = machine._definition.by_function.get(name)
+        fsm = _find_fsm(machine) if machine._is_copy else None
+        if method is None or (machine._is_copy and fsm is None):  # as in a trial or a simulation
+            return call()
+        if method.is_query:
+            return self._check.run_query(machine, name, call)
+        if fsm is None:
+            return self._run_plain_command(machine, method, call)
+        if method.name == ACTIVATE:  # the node has started, and may be gone when the test ends
+            self._tasks.note_declared()
         try:
-            yield
+            if machine is fsm.cluster:
+                return call()
+            return self._run_node_command(machine, method, call)
         finally:
-            copy.changes.end_change("")
+            self._tasks.look_at(fsm.cluster)
 
-    def _add_copy(self, fsm: Any) -> _Copy | None:
-        """Begin to follow a copy, if it is a node's. A trial or a simulation has other copies."""
-        for node in all_nodes():
-            if node.process.given.state is fsm.application:
-                copy = _Copy(node, OutsideChanges(fsm), SeenTasks(fsm.cluster))
-                self._copies[id(fsm.application)] = copy
-                self._tasks[id(fsm.cluster)] = copy.tasks
-                return copy
-        return None
+    def _run_node_command(
+        self, machine: StateMachine, method: Method, call: Callable[[], Any]
+    ) -> Any:
+        put = machine._put
+        assert put is not None, "the queues have attached themselves"
+        has_changed_tasks = False
 
-    def before_command(self, machine: StateMachine) -> None:
-        """Compare the state (`Watcher.before_command`)."""
-        if copy := self._copies.get(id(machine)):
-            copy.changes.begin_change()
+        def put_and_note(task: str | Cancel, *arguments: Any) -> int:
+            nonlocal has_changed_tasks
+            result = put(task, *arguments)
+            if result or not isinstance(task, Cancel):  # a cancellation may find no task
+                has_changed_tasks = True
+            return result
 
-    def after_command(self, machine: StateMachine, name: str) -> None:
-        """Note the state and the queues (`Watcher.after_command`)."""
-        if copy := self._copies.get(id(machine)):
-            copy.changes.end_change(f"{type(machine).__name__}.{name}")
-            copy.tasks.after_command()
-        elif tasks := self._tasks.get(id(machine)):
-            tasks.after_command()
+        machine._put = put_and_note
+        try:
+            return self._check.run_command(machine, method, call, lambda: has_changed_tasks)
+        finally:
+            machine._put = put
 
-    def before_read(self, machine: StateMachine) -> None:
-        """Note the state (`Watcher.before_read`)."""
-        if copy := self._copies.get(id(machine)):
-            copy.changes.before_read()
+    def _run_plain_command(
+        self, machine: StateMachine, method: Method, call: Callable[[], Any]
+    ) -> Any:
+        count, last = len(machine._enqueued), machine._enqueued[-1:]
 
-    def after_stop(self, machine: StateMachine) -> None:
-        """Take the last look, and let go of the node: a test may expect it to be freed."""
-        if copy := self._copies.pop(id(machine), None):
-            self._tasks = {key: seen for key, seen in self._tasks.items() if seen is not copy.tasks}
-            self._collect(copy)
+        def has_changed_tasks() -> bool:
+            if len(machine._enqueued) != count:
+                return True
+            return count > 0 and machine._enqueued[-1] is not last[0]
 
-    def note_plain_task(self, machine: StateMachine, task: str) -> None:
-        """Note a task of a state machine without a node (`Watcher.note_plain_task`)."""
-        if type(task) is str:
-            self._plain_tasks.add((type(machine), task))
+        try:
+            return self._check.run_command(machine, method, call, has_changed_tasks)
+        finally:
+            tasks = [task for task, *_ in machine._enqueued[count:] if type(task) is str]
+            # If the class has no task, the test may not have imported the node's module.
+            if tasks and list_tasks(type(machine)):
+                self._tasks.enqueued.update(tasks)
 
-    def finish(self) -> None:
-        """Take the last look at the nodes that still run."""
-        self.served_tasks |= list_declared_tasks()
-        for copy in list(self._copies.values()):
-            self._collect(copy)
-        for machine, task in list(self._plain_tasks):
-            if list_tasks(machine):  # otherwise the test may not have imported the node's module
-                self.enqueued_tasks.add(task)
 
-    def _collect(self, copy: _Copy) -> None:
-        copy.changes.compare()
-        copy.tasks.look()
-        machine = type(copy.node.process.given.state)
-        for name, last_command in list(copy.changes.found.items()):
-            self.changed_fields.append(ChangedField(f"{machine.__name__}.{name}", last_command))
-        self.enqueued_tasks |= copy.tasks.enqueued
-        self.served_tasks |= copy.tasks.served | {task.name for task in list_tasks(machine)}
+def _find_fsm(machine: StateMachine) -> Any:
+    """Return the `TypedFSM` of the node that has this state, or None."""
+    for node in all_nodes():
+        fsm = node.process.given.typed
+        if fsm is not None and (machine is fsm.application or machine is fsm.cluster):
+            return fsm
+    return None

@@ -225,7 +225,7 @@ def test_a_query_is_not_blamed_for_what_another_thread_does_meanwhile(other):
 
 @pytest.fixture
 def recordings(monkeypatch):
-    """The work of each recording, with a tenth of the usual budget."""
+    """The work of each recording."""
     works, record = [], change_check.Recording
 
     def record_and_note(*arguments):
@@ -234,22 +234,22 @@ def recordings(monkeypatch):
         return recording
 
     monkeypatch.setattr(change_check, "Recording", record_and_note)
-    monkeypatch.setattr(change_check, "_WORK_MAX", 50_000)
     return works
 
 
-@pytest.mark.parametrize("size", [100, 10_000, 100_000])
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [100, 1500, 10_000])
 def test_the_work_does_not_grow_with_the_size_times_the_calls(recordings, size):
     checked = Checked([[] for _ in range(size)])
     for _ in range(300):
         checked.command(len)
     # The first budget, one overdraft, and the share of each call.
-    assert sum(recordings) <= 2 * 50_000 + 300 * 500
+    assert sum(recordings) <= 400_000 + 100_000 + 300 * 500
 
 
-def test_a_used_up_budget_hides_no_other_method_no_other_field_and_no_new_length(recordings):
+def test_a_used_up_budget_hides_no_other_method_no_other_field_and_no_new_length():
     def spent(name):
-        checked = Checked(list(range(20_000)))
+        checked = Checked(list(range(50_000)))
         for _ in range(10):
             checked.command(len, name)
         return checked
@@ -260,3 +260,8 @@ def test_a_used_up_budget_hides_no_other_method_no_other_field_and_no_new_length
     checked = spent("change")
     (finding,) = checked.raising_command(lambda _: setattr(checked.shop, "other", 1))
     assert "had changed self.other. " in finding
+
+
+def test_a_field_that_is_too_large_is_compared_by_its_length():
+    assert Checked(list(range(200_000))).query(list.reverse) == []  # the limit
+    assert Checked(list(range(200_000))).query(list.pop)

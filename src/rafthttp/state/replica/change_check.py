@@ -18,8 +18,9 @@ from rafthttp.state.replica.rules import for_comparing
 from rafthttp.state.values.recording import Recording
 from rafthttp.state.values.table import ClassTable
 
-_WORK_MAX: Final = 500_000
-"""Each budget begins with this, and no recording takes more. It is enough for 10,000 objects."""
+_WORK_MAX: Final = 100_000
+"""No recording takes more. That is about 2,000 objects, and 20 ms for models of pydantic."""
+_FIRST_BUDGET: Final = 400_000
 _WORK_PER_CALL: Final = 500
 """A call adds this to the budgets of its method, for all fields together."""
 
@@ -42,6 +43,7 @@ class ChangeCheck:
     def __init__(self, report: Callable[[str], None], *, is_limited: bool) -> None:
         self._report = report
         self._work_max = _WORK_MAX if is_limited else math.inf
+        self._first_budget = _FIRST_BUDGET if is_limited else math.inf
         self._budgets: dict[tuple[str, str], float] = {}
         """By method and field, so that no frequent call or large field uses up those of others."""
         self._tables: dict[type, ClassTable] = {}
@@ -111,11 +113,13 @@ class ChangeCheck:
         before = {}
         for name in fields:
             value, recording = vars(machine).get(name), None
-            budget = self._budgets.get((method.label, name), self._work_max)
+            budget = self._budgets.get((method.label, name), self._first_budget)
             budget += _WORK_PER_CALL / len(fields)
             if budget > 0:
                 with suppress(Exception):  # as when another thread changes the value
                     recording = Recording(table, value, self._work_max)
+                    if not recording.is_complete:  # the next one would probably fail, too
+                        budget = 0
                     budget -= recording.work
             self._budgets[method.label, name] = budget
             before[name] = _Before(_length_of(value), recording)

@@ -40,9 +40,9 @@ class Seats(StateMachine):
         else:
             self.note = {"a set"} if rule == "set" else None
 
-    @query(trusted=True)
+    @query
     def take_one(self) -> None:
-        self.taken["A1"] = "a query"
+        vars(self)["taken"]["A1"] = "a query"  # a form that the start does not see
 
 
 def make_app() -> FastAPI:

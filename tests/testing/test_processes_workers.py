@@ -42,9 +42,9 @@ class Seats(StateMachine):
     def seats(self) -> list[str]:
         return self.taken
 
-    @query(trusted=True)
+    @query
     def take_one(self) -> None:
-        self.taken.append("by a query")
+        vars(self)["taken"].append("by a query")  # a form that the start does not see
 
 node = Node(Seats, timeout=5)
 """

@@ -185,9 +185,9 @@ class Tags(StateMachine):
     def add(self) -> None:
         self.tags.append({"a set"})
 
-    @query(trusted=True)
+    @query
     def last(self) -> None:
-        self.tags.pop()
+        vars(self)["tags"].pop()  # a form that the start does not see
 
 node = Node(Tags)
 app = node.mount(FastAPI())

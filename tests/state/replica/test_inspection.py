@@ -28,9 +28,9 @@ class Notes(StateMachine):
     def count(self) -> int:
         return len(self.notes)
 
-    @query(trusted=True)
+    @query
     def take(self) -> None:
-        self.notes.pop()
+        vars(self)["notes"].pop()  # a form that the start does not see
 
     @query(trusted=True)
     def take_trusted(self) -> None:

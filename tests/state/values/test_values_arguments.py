@@ -293,8 +293,8 @@ def test_the_caller_converts_what_format_1_converted(annotation, value, expected
     assert_arrives(annotation, value, expected)
 
 
-class Premium(app.Card):
-    points: int = 0
+class Shown(app.Card):
+    pass
 
 
 @dataclass
@@ -323,12 +323,7 @@ class Size(enum.Enum):
     ("annotation", "value", "expected", "text"),
     some_quick(
         [
-            (
-                app.Card,
-                Premium(points=3),
-                app.Card(),
-                "a Premium arrives as a Card, without points",
-            ),
+            (app.Card, Shown(), app.Card(), "a Shown arrives as a Card"),
             (Line, Printable(ID), Line(ID), "a Printable arrives as a Line"),
             (int, app.Rank.HIGH, 1, "a Rank arrives as a int"),
             (list[int], Names([1]), [1], "a Names arrives as a list"),
@@ -339,9 +334,9 @@ class Size(enum.Enum):
             (app.Bag, app.Bag([Size.LARGE]), app.Bag(["L"]), "a Size arrives as a str"),
             (
                 app.Page[app.Card],
-                app.Page[app.Card](body=[Premium()]),
+                app.Page[app.Card](body=[Shown()]),
                 app.Page[app.Card](body=[app.Card()]),
-                "a Premium arrives as a Card, without points",
+                "a Shown arrives as a Card",
             ),
         ],
         every=3,

@@ -15,6 +15,7 @@ from rafthttp.state.values.annotations.kinds import (
     ITEMS,
     Check,
     Kind,
+    LossError,
     MisfitError,
     Names,
     Shape,
@@ -22,6 +23,7 @@ from rafthttp.state.values.annotations.kinds import (
     with_known_zone,
 )
 from rafthttp.state.values.conversion import ENCODER, make_decoder
+from rafthttp.state.values.losses import find_loss_as_base
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import ClassTable, is_set, set_error
@@ -65,6 +67,7 @@ class AnyKind(Kind):
                 plain = make_decoder(Any).decode(ENCODER.encode(value))
         except Exception:  # noqa: BLE001 - the writer refuses the value by its name
             return value
+        check.refuse_loss(value, plain)
         lost = ["its secrets, zones and the classes of its values"] * isinstance(plain, dict)
         check.losses.append(loss(kind, type(plain), lost))
         return plain
@@ -141,8 +144,14 @@ class ListKind(_ContainerKind):
 
 def _in_place_of(value: Any, made: Any, check: Check) -> Any:
     if type(made) is not type(value):
+        _refuse_loss_as_base(value, type(made), check)
         check.losses.append(loss(type(value), type(made)))
     return made
+
+
+def _refuse_loss_as_base(value: Any, base: type, check: Check) -> None:
+    if check.refuses_losses and (found := find_loss_as_base(value, base)):
+        raise LossError(found)
 
 
 class TupleKind(_ContainerKind):
@@ -318,6 +327,8 @@ class ClassKind(Kind):
 
     def _object(self, value: Any, kind: type, check: Check) -> Any:
         record = check.table.records[kind]
+        if kind is not type(value):
+            _refuse_loss_as_base(value, kind, check)
         attributes = record.attributes(value)
         if kind is not type(value):
             lost = [
@@ -327,12 +338,6 @@ class ClassKind(Kind):
             attributes = {name: one for name, one in attributes.items() if name not in lost}
             if GIVEN in attributes:
                 attributes[GIVEN] = [name for name in attributes[GIVEN] if name not in lost]
-            # To pass a model as its base is pydantic's way to leave fields out.
-            if lost and check.is_argument and not self.is_validated:
-                raise MisfitError(
-                    f"a {type(value).__qualname__} would lose {', '.join(lost)} as a"
-                    f" {kind.__name__}: name its class in the annotation"
-                )
             check.losses.append(loss(type(value), kind, lost))
         # msgspec leaves a default in the class, where the next release may change it.
         lacks_defaults = check.in_converted and ABSENT in attributes

@@ -172,6 +172,9 @@ def _default(default: Any, factory: Any) -> Any:
     factory = get_origin(factory) or factory
     if any(factory is one for one in _EMPTY):
         return factory()
-    if callable(factory) or type(default).__name__ in _NO_DEFAULTS:
-        return NO_DEFAULT
-    return default
+    return NO_DEFAULT if callable(factory) or is_no_default(default) else default
+
+
+def is_no_default(value: Any) -> bool:
+    """Return whether a value is what some library has in place of a default."""
+    return value is NO_DEFAULT or type(value).__name__ in _NO_DEFAULTS

@@ -150,7 +150,7 @@ def _match_parts(value: Any, converted: Any) -> tuple[list[Any], list[tuple[Any,
 def _match_named_parts(value: Any, converted: Any) -> tuple[list[Any], list[tuple[Any, Any, Any]]]:
     """Do the same as `_match_parts` for keys and attributes."""
     parts = value if isinstance(value, dict) else list_attributes(value)
-    outcomes = converted if isinstance(converted, dict) else list_attributes(converted)
+    outcomes: Any = converted if isinstance(converted, dict) else list_attributes(converted)
     if parts is None or outcomes is None:
         return [], []
     keys = {} if isinstance(value, dict) else _written_keys(value, parts, outcomes)

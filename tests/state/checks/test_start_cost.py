@@ -51,6 +51,17 @@ def nested_factories(size):
     return classes, [f"Part{size}()"]
 
 
+def nested_loops(size):
+    loops = "".join(f"{' ' * depth}for _ in data:\n" for depth in range(1, size + 1))
+    body = f"{' ' * (size + 1)}data[1] = 1\n" * 50
+    return f"def fill(data):\n{loops}{body}", ["fill(self.data)"]
+
+
+def one_long_function(size):
+    lines = "".join(f"    rows[{number}] = str(rows)\n" for number in range(size))
+    return f"def make():\n    rows = {{}}\n{lines}", ["make()"]
+
+
 def count_steps(directory, name, helpers, values):
     commands = [COMMAND.format(number=number, value=value) for number, value in enumerate(values)]
     path = directory / f"{name}.py"
@@ -81,6 +92,8 @@ def count_steps(directory, name, helpers, values):
         (many_commands, 80),
         (helpers_that_call_the_next_four_times, 5),
         (nested_factories, 5),
+        pytest.param(nested_loops, 9, marks=pytest.mark.slow),
+        pytest.param(one_long_function, 500, marks=pytest.mark.slow),
     ],
 )
 def test_twice_the_size_takes_little_more_than_twice_the_steps(tmp_path, monkeypatch, case, size):

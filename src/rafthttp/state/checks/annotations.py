@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, ClassVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Union, get_args, get_origin, get_type_hints
 
 from rafthttp.state.values.annotations.aliases import unwrapped
 from rafthttp.state.values.records import is_model
@@ -13,8 +13,6 @@ from rafthttp.state.values.records import is_model
 def alternatives_of(hint: Any) -> list[Any]:
     """Return the members of a union, or else the one type, without aliases and `Annotated`."""
     hint = unwrapped(hint)
-    if get_origin(hint) is Annotated:
-        return alternatives_of(get_args(hint)[0])
     if get_origin(hint) in (Union, UnionType):
         return [one for member in get_args(hint) for one in alternatives_of(member)]
     return [hint]

@@ -25,6 +25,8 @@ UNKNOWN: Final = object()
 """Stands for an object that the source does not show."""
 
 _WRAPPERS_MAX: Final = 20
+_SIZE_MAX: Final = 5000
+"""The nodes of a function of some 500 lines. The work for one grows faster than its size."""
 _NAMING: Final = (ast.ExceptHandler, ast.MatchAs, ast.ClassDef, ast.FunctionDef)
 
 
@@ -89,7 +91,7 @@ class Functions:
     def read(self, wrapper: Any) -> Function | None:
         """Return a function of the application without its decorators.
 
-        Return None for any other object, for a function without source, and for a trusted method.
+        Return None for other objects and trusted methods, and if the source is missing or huge.
         """
         if wrapper is UNKNOWN or static_attribute(wrapper, IS_TRUSTED) is True:
             return None
@@ -115,7 +117,8 @@ class Functions:
         defaults.update(function.__kwdefaults__ or {})
         if is_decorated:  # a decorator may pass further arguments
             defaults.clear()
-        return Function(found[0], code.co_filename, names, defaults)
+        read = Function(found[0], code.co_filename, names, defaults)
+        return read if read.size <= _SIZE_MAX else None
 
     def _definitions_in(self, module: Namespace) -> dict[tuple[int, str], list[Definition]]:
         """Return the functions of a module, by their first line and their name."""

@@ -34,9 +34,9 @@ def refuse_mistakes(machine: type[StateMachine]) -> None:
     if not mistakes:
         return
     lines = [f"the source of {machine.__name__} shows mistakes that would damage its state:"]
-    lines += mistakes[:_SHOWN_MAX]
+    lines += [f"{mistake}." for mistake in mistakes[:_SHOWN_MAX]]  # a log may join the lines
     if len(mistakes) > _SHOWN_MAX:
-        lines.append(f"and {len(mistakes) - _SHOWN_MAX} more")
+        lines.append(f"There are {len(mistakes) - _SHOWN_MAX} more.")
     lines.append(
         "If a method is right as it is, or to open stored data before you correct it, write"
         " @command(trusted=True) or @query(trusted=True). That needs no new `version`"

@@ -69,7 +69,7 @@ class Scope:
         return scopes
 
 
-@lru_cache(maxsize=1)  # the migrations of a class are mostly in one module
+@lru_cache(maxsize=8)  # the checksums and the checks of a class read the same few modules
 def _parse(text: bytes) -> ast.Module:
     with warnings.catch_warnings(action="ignore"):  # the import has shown them
         return ast.parse(text)

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from rafthttp.state.checks.changes import forms
 from rafthttp.state.checks.changes.constants import decide, find_constant
-from rafthttp.state.checks.changes.parts import OTHER, SELF, TIMED, Part
+from rafthttp.state.checks.changes.parts import OTHER, OWN_COPY, SELF, TIMED, Part
 from rafthttp.state.checks.changes.trail import Failure, Place, Trail
 from rafthttp.state.checks.functions import UNKNOWN, Function, static_attribute
 from rafthttp.state.machine import StateMachine
@@ -104,6 +104,7 @@ class Expressions:
         was_in_test, self._is_in_test = self._is_in_test, True
         (result,) = self.use([node])
         self._is_in_test = was_in_test
+        self._trail.tests.add(self.place_of(node))
         self._trail.timed_test_count += result.is_timed
         return result
 
@@ -149,7 +150,7 @@ class Expressions:
                 node = node.value
             if isinstance(node, ast.Name):
                 self._trail.use(container, is_check=False)
-                self._trail.set_variable(node.id, OTHER)
+                self._trail.set_variable(node.id, OWN_COPY)
 
     def bind(self, function: Function, selves: list[Part], call: ast.Call) -> Arguments:
         """Evaluate the arguments of a call of one of the application's functions."""
@@ -187,7 +188,7 @@ class Expressions:
             is_unlikely = self._trail.has_versioned_check
             self._trail.failures.append(Failure(self.place_of(node), action, way, is_unlikely))
         self._trail.use(key, is_check=True)
-        if holder.is_argument and not isinstance(index, ast.Constant):
+        if holder.is_argument:
             # `lines[sku]` may be any of the items that a loop has checked.
             return holder.item("*")
         return holder.item(key.path or ast.unparse(index))

@@ -81,6 +81,14 @@ def asks_for_absence(test: ast.expr) -> bool:
     return False
 
 
+def selects_one_item(body: Sequence[ast.stmt]) -> bool:
+    """Return whether a loop skips the other items, as with `if line.sku != sku: continue`."""
+    match body:
+        case [ast.If(test=ast.Compare(ops=[ast.NotEq()]), body=[ast.Continue()]), *_]:
+            return True
+    return False
+
+
 def filters(value: ast.expr) -> bool:
     """Return whether a value is a comprehension with a condition. It may only drop what is old."""
     if isinstance(value, ast.Call) and value.args and last_name(value) in ("list", "dict", "deque"):

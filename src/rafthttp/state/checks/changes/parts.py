@@ -113,7 +113,7 @@ OTHER: Final = Part("")
 TIMED: Final = Part("", is_timed=True)
 """The time of the entry, or a value that was computed from it."""
 OWN_COPY: Final = Part("", copied_layers=1)
-"""What a variable holds after `order = deepcopy(order)`."""
+"""What a variable holds after `order = deepcopy(order)`, or after `rows[0] = Row()` on a copy."""
 
 
 def _may_fill_keys(kind: type, name: str) -> bool:

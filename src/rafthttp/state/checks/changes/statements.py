@@ -21,7 +21,7 @@ from rafthttp.state.source.command_code import last_name
 _DEPTH_MAX: Final = 5
 """Helpers are followed so deep."""
 _FOR_BUGS: Final = ("AssertionError", "NotImplementedError", "RuntimeError")
-"""After an earlier check, these exceptions guard an invariant, and refuse no caller."""
+"""After an earlier test, these exceptions guard an invariant, and refuse no caller."""
 
 
 def walk_method(
@@ -227,9 +227,7 @@ class _Body:
         if trail.way is None:
             return
         checks_again = trail.checked_count == self._checked_count_at_entry
-        guards_invariant = is_for_bugs and any(
-            failure.action == "raise" for failure in trail.failures
-        )
+        guards_invariant = is_for_bugs and len(trail.tests) > 1  # one of them is its own
         is_unlikely = checks_again or guards_invariant or trail.has_versioned_check
         place = self._expressions.place_of(node)
         trail.failures.append(Failure(place, "raise", trail.way, is_unlikely))
@@ -326,7 +324,7 @@ class _Body:
             self._run(node.body)
             trail.join([trail.way, *self._continues])
             ends.append(trail.way)
-            if trail.change is None:
+            if trail.change is None or forms.selects_one_item(node.body):
                 break
         breaks = self._breaks
         self._breaks, self._continues = outer_jumps

@@ -68,6 +68,7 @@ class Trail:
         failures: those that no handler has caught so far.
         used: the paths of the arguments that any test, lookup or call has used.
         checked_count: how many of those were first used by a test or a lookup.
+        tests: the place of each condition.
         timed_test_count: how many tests have depended on the time of the entry.
         has_versioned_check: whether a later `version` has added a check. The code after it stays
             as it was, for the earlier entries.
@@ -80,6 +81,7 @@ class Trail:
         self.failures: list[Failure] = []
         self.used: set[str] = set()
         self.checked_count = 0
+        self.tests: set[Place] = set()
         self.timed_test_count = 0
         self.has_versioned_check = False
 

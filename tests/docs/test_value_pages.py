@@ -8,13 +8,14 @@ from decimal import Decimal
 from fractions import Fraction
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import BaseModel, ByteSize, Field, HttpUrl, PositiveInt, SecretStr
 
+from harness.pages import block
 from harness.state.typed_members import Members
 from rafthttp import (
     CommandError,
@@ -95,6 +96,12 @@ def test_a_listed_type_is_kept_inside_any(value):
     assert (type(found), repr(found)) == (type(value), repr(value))
 
 
+def test_only_the_annotated_attribute_of_the_example_is_a_field():
+    names = {"StateMachine": StateMachine, "ClassVar": ClassVar, "re": re}
+    exec(block("docs/reference/values.md", "class Seats"), names)
+    assert vars(names["Seats"]()) == {"taken": {}}
+
+
 def test_a_secret_is_clear_text_in_the_log_and_in_a_snapshot():
     machine = holder(SecretStr)
     members = Members(machine)
@@ -120,7 +127,6 @@ def test_an_argument_of_another_type_is_converted(annotation, value, expected):
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
     [
-        (User, UserWithPassword(name="ann", password="x"), User(name="ann")),
         (Coupon, PlainCoupon(5), Coupon(5)),
         (Any, Coupon(5), {"cents": 5}),
     ],
@@ -134,6 +140,7 @@ def test_a_class_that_no_annotation_names_is_lost_with_a_warning(annotation, val
     ("annotation", "value", "message"),
     [
         (Coupon, DatedCoupon(5, 1), "would lose day"),
+        (User, UserWithPassword(name="ann", password="x"), "would lose password"),
         (PositiveInt, 0, "greater than 0"),
         (Any, {1}, "a set"),
         (set[int], [], "a set"),

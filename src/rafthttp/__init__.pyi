@@ -28,6 +28,7 @@ from rafthttp.raft.errors import RequestReusedError as RequestReusedError
 from rafthttp.raft.errors import ResultUnavailableError as ResultUnavailableError
 from rafthttp.raft.errors import SessionExpiredError as SessionExpiredError
 from rafthttp.raft.errors import ShutdownError as ShutdownError
+from rafthttp.raft.errors import StateChangedError as StateChangedError
 from rafthttp.raft.errors import StorageError as StorageError
 from rafthttp.raft.errors import TimedOutError as TimedOutError
 from rafthttp.raft.errors import VersionError as VersionError

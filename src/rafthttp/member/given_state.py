@@ -25,6 +25,7 @@ from rafthttp.state.replica.forking import ForkingFSM
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.views.view import Views
 
 INITIAL_STATE_SIZE_BYTES_MAX: Final = 16 << 20
 """The initial state is kept in memory. It is empty if the state machine gets everything from the
@@ -69,6 +70,13 @@ class GivenState(NamedTuple):
         fsm.expects_table = False
         return cls(given, fsm, None, applies_once=False)
 
+    def make_reader(self) -> Callable[[], Any]:
+        """Return what gives out the state. Only the library reads its own classes directly."""
+        state = self.state
+        if self.typed is None or type(state).__module__.startswith("rafthttp."):
+            return lambda: state
+        return Views(state).make
+
     def command_size_bytes_max(self, entry_size_bytes_max: int) -> int:
         """Return the size of the largest command that fits into a log entry."""
         return entry_size_bytes_max - (ENVELOPE_SIZE_BYTES if self.applies_once else 0)
@@ -96,7 +104,6 @@ class TypedState:
     Attributes:
         clock: The clock expires the application's keys. It is None unless the state is `Expiring`.
         withheld: This function returns why this process's copy must not be read, or None.
-        on_end_reads: `Node` sets this function, to drop its cached `state` in `end_reads`.
     """
 
     def __init__(
@@ -109,12 +116,6 @@ class TypedState:
         is_expiring = isinstance(fsm.application, Expiring)
         self.clock = LogClock(fsm.application, self.calls) if is_expiring else None
         self.withheld: Callable[[], Withheld | None] = lambda: None
-        self.on_end_reads: Callable[[], object] = lambda: None
-
-    def end_reads(self) -> None:
-        """End the streams of changes and other ongoing reads, because the copy is now withheld."""
-        self.changes.end()
-        self.on_end_reads()
 
     def is_withheld_for_long(self) -> bool:
         """Return whether it is useless for a call to wait for the copy."""

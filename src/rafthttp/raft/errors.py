@@ -25,6 +25,7 @@ RaftHttpError
 │   │   └── NothingNewToSnapshotError    definite: nothing was applied since the last one
 │   ├── AbortedByRestoreError        `Raft.restore` replaced the state
 │   ├── LockLostError                unknown: a lock was lost while its block of code ran
+│   ├── StateChangedError            definite: a command came between two uses of one read
 │   ├── SessionExpiredError          the replicas no longer remember the session
 │   ├── RequestReusedError           definite: the request id belongs to another request
 │   ├── VersionError                 definite: the call does not fit the active release
@@ -227,6 +228,10 @@ class LockLostError(RaftError):
     """
 
     default_outcome = Outcome.UNKNOWN
+
+
+class StateChangedError(RaftError):
+    """A command has run between two uses of what `Node.read` or `Node.state` has returned."""
 
 
 class SessionExpiredError(RaftError):

@@ -34,9 +34,14 @@ class Effects:
         self._stray_before = _latest_stray
 
     @property
-    def are_possible(self) -> bool:
+    def are_counted(self) -> bool:
         """Whether a command was applied, is under way, or has an unknown outcome."""
-        return bool(self._under_way) or self._has_any or self._stray_before is not _latest_stray
+        return bool(self._under_way) or self._has_any
+
+    @property
+    def are_possible(self) -> bool:
+        """The same, but a command outside of all requests counts, too."""
+        return self.are_counted or self._stray_before is not _latest_stray
 
     def note(self) -> None:
         """Count a command for good."""

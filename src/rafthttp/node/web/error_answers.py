@@ -100,7 +100,7 @@ class ErrorAnswers:
                 hide_headers(scope)
                 raise
             return
-        visit = Visit()
+        visit = Visit(scope.get("method"))
         reply = _WatchedResponse(visit, scope, send)
         scope[_VISIT_KEY] = True
         try:

@@ -13,12 +13,19 @@ import sys
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
-from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
+from rafthttp.raft.errors import (
+    Outcome,
+    RaftError,
+    RequestReusedError,
+    StateChangedError,
+    describe_error,
+)
 from rafthttp.state.sessions.pause_note import tells_of_pause
 from rafthttp.support.effects import Effects, current_effects
 from rafthttp.support.sentry import error_events
 
 _BODY_HEADERS: Final = ("content-type", "content-length", "content-encoding", "etag")
+_READING_METHODS: Final = ("GET", "HEAD")
 _TEXTS: Final = {
     422: "the key of this request was used for another request",
     503: "the service is unavailable; try again later",
@@ -98,8 +105,9 @@ class Visit(Effects):
         errors: the exceptions that Django or Flask has caught.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, method: str | None = None) -> None:
         super().__init__()
+        self._method = method
         self.errors: list[BaseException | None] = []
         self._answered: tuple[RaftError, ErrorAnswer] | None = None
 
@@ -116,7 +124,10 @@ class Visit(Effects):
 
     def answer(self, error: RaftError) -> ErrorAnswer:
         """Return the answer as of now, and log and report the error."""
-        is_definite = error.outcome is Outcome.DEFINITE and not self.are_possible
+        may_have_effects = self.are_possible
+        if isinstance(error, StateChangedError) and self._method in _READING_METHODS:
+            may_have_effects = self.are_counted  # the command that came between is no stray of it
+        is_definite = error.outcome is Outcome.DEFINITE and not may_have_effects
         if isinstance(error, RequestReusedError):
             status = 422
         elif is_definite:

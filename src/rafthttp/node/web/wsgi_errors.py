@@ -35,7 +35,7 @@ class WsgiErrorAnswers:
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
         accept = environ.get("HTTP_ACCEPT", "")
-        visit = Visit()
+        visit = Visit(environ.get("REQUEST_METHOD"))
         replacement: list[bytes] = []
         has_begun = False
 

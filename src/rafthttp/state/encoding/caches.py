@@ -40,6 +40,12 @@ class Uncached:
             if len(values) != len(kept):
                 remove_attributes(machine, kept)
 
+    def compute(self, view: Any) -> Any:
+        """Return the value for an object that stands for a state machine, and keeps nothing."""
+        if self._compute is not None:
+            return self._compute(view)
+        return self.__wrapped__.__get__(view, view.__class__)
+
     def _checked(self, machine: Any, value: Any) -> Any:
         """Return a value that is not kept. Note one that a command could write into."""
         if isinstance(value, MutableMapping | MutableSequence | MutableSet):

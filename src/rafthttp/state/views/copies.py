@@ -1,0 +1,112 @@
+"""`copy_of`: a deep copy of a value of the state.
+
+Unlike `copy.deepcopy`, it runs no constructor of a stored class, and follows a chain of objects
+of any length. It is also faster.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections import deque
+from collections.abc import Iterable
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from rafthttp.interpreter.collector import without_collections
+from rafthttp.state.values import library
+from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.records import ABSENT, Record
+from rafthttp.state.values.table import ClassTable
+
+CONSTANT: Final = SCALARS | {datetime, date, timedelta, Decimal, UUID}
+"""The usual classes whose objects cannot change, and so need no copy."""
+_CONTAINERS: Final = (dict, list, tuple, deque, set, frozenset)
+_ITEMS_WITH_COLLECTIONS_MAX: Final = 1000
+
+
+def copy_of(value: Any, table: ClassTable) -> Any:
+    """Return a copy that shares nothing changeable with a value. The table has its classes."""
+    copier = _Copier(table)
+    made = copier.begin(value)
+    if isinstance(value, _CONTAINERS) and len(value) > _ITEMS_WITH_COLLECTIONS_MAX:
+        with without_collections():  # they would take half of the time, and free nothing
+            copier.finish()
+    else:
+        copier.finish()
+    return made
+
+
+class _Copier:
+    """Makes each list, dictionary and object at once, and later copies what these contain."""
+
+    def __init__(self, table: ClassTable) -> None:
+        self._table = table
+        self._copies: dict[int, Any] = {}
+        """By the id of the original. It also serves as the memo of `copy.deepcopy`."""
+        self._unfinished: list[tuple[Any, Any, Record | None]] = []
+        """Each has an original, its copy, and its record if it is neither a list nor a dict."""
+        self._opened: set[int] = set()
+        """The ids of other containers, as one may contain itself."""
+
+    def begin(self, value: Any) -> Any:
+        """Return the copy of a value, which is complete after `finish`."""
+        kind = type(value)
+        if kind in CONSTANT:
+            return value
+        if kind is tuple:
+            return tuple(map(self.begin, value))
+        if id(value) in self._copies:
+            return self._copies[id(value)]
+        record = None
+        if kind is list or (kind is dict and CONSTANT.issuperset(map(type, value))):
+            made = value.copy()
+        elif (record := self._table.record_of(kind)) is not None:
+            made = record.new() if record.kind is kind else object.__new__(kind)  # as `Page[int]`
+        else:
+            return self._copy_other(value)
+        self._copies[id(value)] = made
+        self._unfinished.append((value, made, record))
+        return made
+
+    def finish(self, left_count: int = 0) -> None:
+        """Complete the copies that were begun, except for a number of the first ones."""
+        while len(self._unfinished) > left_count:
+            value, made, record = self._unfinished.pop()
+            if record is None:
+                self._replace_items(made)
+                continue
+            attributes = record.attributes(value, has_given=False)
+            attributes.pop(ABSENT, None)
+            self._replace_items(attributes)
+            record.fill(made, attributes)
+            if record.given is not None:
+                record.given.__set__(made, set(record.given.__get__(value)))
+
+    def _replace_items(self, container: Any) -> None:
+        for place, item in container.items() if type(container) is dict else enumerate(container):
+            if type(item) not in CONSTANT:
+                container[place] = self.begin(item)
+
+    def _copy_other(self, value: Any) -> Any:
+        row = self._table.rows.get(type(value)) or library.row_of(type(value))
+        if isinstance(row, library.Value):
+            return value if row.is_leaf else row.build(*map(self.begin, row.parts(value)))
+        if isinstance(value, _CONTAINERS) and id(value) not in self._opened:
+            self._opened.add(id(value))
+            self._begin_parts(value)
+        return copy.deepcopy(value, self._copies)
+
+    def _begin_parts(self, container: Any) -> None:
+        """Put the copies of keys and items where `copy.deepcopy` finds them."""
+        keys, items = library.keys_and_items(container)
+        earlier_count = len(self._unfinished)
+        self._begin_all(container if isinstance(container, set | frozenset) else keys or ())
+        self.finish(earlier_count)  # a hash needs the whole object
+        self._begin_all(items)
+
+    def _begin_all(self, parts: Iterable[Any]) -> None:
+        for part in parts:
+            if type(part) not in SCALARS:
+                self._copies[id(part)] = self.begin(part)

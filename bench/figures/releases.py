@@ -1,6 +1,6 @@
-"""Compare the rate of commands, a clean stop and the next start with the previous release's.
+"""Compare commands, reads, a clean stop and the next start with the previous release's.
 
-    python -m bench.figures.releases [--quick]
+    python -m bench.figures.releases [--quick] [--only reads]
 
 Each run is a new process (`bench.peers.release_node`) with a sole voter on disk, as plain Python.
 The versions take turns, and each goes first in every other pair. A ratio is today's value divided
@@ -9,6 +9,7 @@ by the release's, and the median of those of the pairs.
 Each version writes its own data directory, with a thousand commands.
 A start lasts from the creation of the `Node` to the answer to a query, without Python's own start.
 One command precedes each stop. A quick run has 20,000 items in place of a million.
+Reads have a node in memory (`bench.peers.reading_node`), and count only the processor's time.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from __future__ import annotations
 import json
 import statistics
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -36,11 +38,22 @@ Pair: TypeAlias = tuple[Values, Values]
 def _pair(
     libraries: Sequence[Library], directory: Path, number: int, action: str, amount: float
 ) -> Pair:
+    def make_command(library: Library) -> list[str]:
+        data_dir = directory / library.name
+        return library.command("bench.peers.release_node", data_dir, action, str(amount))
+
+    return _run_both(libraries, directory, number, make_command)
+
+
+def _run_both(
+    libraries: Sequence[Library],
+    directory: Path,
+    number: int,
+    make_command: Callable[[Library], list[str]],
+) -> Pair:
     found: dict[Library, Values] = {}
     for library in reversed(libraries) if number % 2 else libraries:
-        data_dir = directory / library.name
-        command = library.command("bench.peers.release_node", data_dir, action, str(amount))
-        environment = library.environment(directory)
+        command, environment = make_command(library), library.environment(directory)
         printed = Program.check_output(command, env=environment, timeout=_PROCESS_SECONDS)
         found[library] = json.loads(printed)
     old, new = libraries
@@ -76,16 +89,32 @@ def _restarts(libraries: Sequence[Library], root: Path, items: int, runs: int) -
     yield line(f"clean stop, {items:,} items", pairs, "stop_ms")
 
 
-def measure(quick: bool, directory: Path | None) -> Figure:
+def _reads(libraries: Sequence[Library], root: Path, quick: bool) -> Iterator[Line]:
+    orders, runs = (1000, 1) if quick else (30_000, 4)
+
+    def make_command(library: Library) -> list[str]:
+        return library.command("bench.peers.reading_node", str(orders))
+
+    pairs = [_run_both(libraries, root, one, make_command) for one in range(runs)]
+    yield line("a command in memory", pairs, "command_us")
+    yield line(f"one of {orders:,} orders from node.state", pairs, "item_us")
+    yield line("a route of FastAPI that returns that order", pairs, "route_us")
+    yield line("a loop over all orders in a query", pairs, "query_us")
+    yield line("the same loop over node.state", pairs, "loop_us")
+
+
+def measure(quick: bool, directory: Path | None, *, only_reads: bool = False) -> Figure:
     """Measure both versions in turn."""
     libraries = release, _ = build(PREVIOUS), Library("today", ROOT / "src")
     runs_by_items = {1000: 1, 20_000: 1} if quick else {1000: 8, 1_000_000: 4}
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name:
-        lines = list(_rates(libraries, Path(name), quick))
-        for items, runs in runs_by_items.items():
-            lines += _restarts(libraries, Path(name), items, runs)
-    return Figure(f"A sole voter on disk, against release {release.name}", lines)
+        lines = list(_reads(libraries, Path(name), quick))
+        if not only_reads:
+            lines += _rates(libraries, Path(name), quick)
+            for items, runs in runs_by_items.items():
+                lines += _restarts(libraries, Path(name), items, runs)
+    return Figure(f"A sole voter, against release {release.name}", lines)
 
 
 if __name__ == "__main__":
-    main(measure)
+    main(measure, {"reads": partial(measure, only_reads=True)})

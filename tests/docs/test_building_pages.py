@@ -7,7 +7,7 @@ import pytest
 
 from harness.pages import ROOT, block, blocks, follow, inline, run_python
 from harness.waiting import wait_until
-from rafthttp import Node, StateMachine, command
+from rafthttp import Node, StateMachine, command, query
 
 BROADCAST = "docs/how-to/building/broadcast.md"
 CLIENT = "docs/how-to/building/use-a-client.md"
@@ -53,6 +53,23 @@ async def test_a_model_is_validated_when_it_is_created_and_not_again():
     async with Node(page.Shop) as node:
         await node.call(page.Shop.place, page.Order.model_construct(item="tea", count=0))
         assert (await node.read()).orders[0].count == 0
+
+
+async def test_a_read_is_a_copy_and_a_query_adds_up():
+    names = {"Node": Node, "StateMachine": StateMachine, "command": command}
+    shop = await run_python(block(STATE, "BaseModel"), **names)
+    report = await run_python(block(STATE, "class Report"), Shop=shop.Shop, query=query)
+    async with Node(report.Report) as node:
+        await node.call(shop.Shop.place, shop.Order(item="tea", count=2))
+        page = await run_python(block(STATE, "copies one order"), node=node)
+        assert page.order.item == "a present"
+        assert await node.call(report.Report.count_sold, "tea") == 2
+
+
+async def test_a_retried_order_gets_its_first_id():
+    code = block(RETRY, "class Shop") + "    orders = (await node.read()).orders\n"
+    page = await run_python(code, Node=Node, StateMachine=StateMachine, command=command)
+    assert page.orders == {page.first: "tea"} == {page.second: "tea"}
 
 
 @pytest.mark.slow
@@ -113,7 +130,7 @@ class TestPrograms:
     def test_a_repeated_payment_is_made_once(self):
         with follow(RETRY) as reader:
             reader.enter(inline(RETRY, "pip install"))
-            reader.save("payments.py", block(RETRY, "call_once"))
+            reader.save("payments.py", block(RETRY, "class Account"))
             reader.run(block(RETRY, "$ uvicorn"))
 
     @pytest.mark.wide

@@ -1,0 +1,120 @@
+"""Reads of a node in memory, with the package that this process imports.
+
+    python -m bench.peers.reading_node ORDERS
+
+It prints the processor time of each kind as JSON, from the best of several short runs. A route is
+called through ASGI, so no web server adds its own time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from fastapi import FastAPI
+from pydantic import BaseModel
+
+from rafthttp import Node, StateMachine, command, query
+
+_RUNS: Final = 7
+_CALLS: Final = 500
+
+
+class Line(BaseModel):
+    """One article of an order."""
+
+    sku: str
+    count: int
+
+
+class Order(BaseModel):
+    """A model that holds two others."""
+
+    email: str
+    lines: list[Line]
+
+
+class Shop(StateMachine):
+    """Orders by their numbers."""
+
+    orders: dict[int, Order]
+    visits: int
+
+    @command
+    def fill(self, count: int) -> None:
+        """Add orders."""
+        for number in range(count):
+            lines = [Line(sku="tea", count=1), Line(sku="cup", count=2)]
+            self.orders[number] = Order(email="ann@example.com", lines=lines)
+
+    @command
+    def visit(self) -> None:
+        """Do as little as a command can."""
+        self.visits += 1
+
+    @query
+    def count_lines(self) -> int:
+        """Look at each order."""
+        return sum(len(order.lines) for order in self.orders.values())
+
+
+node = Node(Shop)
+app = node.mount(FastAPI())
+
+
+@app.get("/orders/{number}")
+async def show_order(number: int) -> Order:
+    """Return one item."""
+    return (await node.read()).orders[number]
+
+
+async def _request() -> None:
+    async def receive() -> dict[str, Any]:
+        return {"type": "http.request"}
+
+    async def send(message: Any) -> None:
+        if message.get("status", 200) != 200:
+            raise RuntimeError(f"the route has answered {message['status']}")
+
+    scope = {"type": "http", "method": "GET", "path": "/orders/7", "query_string": b""}
+    await app({**scope, "headers": []}, receive, send)
+
+
+async def _take_order() -> Order:
+    return node.state.orders[7]
+
+
+async def _loop() -> int:
+    return sum(len(order.lines) for order in node.state.orders.values())
+
+
+async def _time_us(call: Callable[[], Awaitable[object]], count: int) -> float:
+    times = []
+    for _ in range(_RUNS):
+        begin = time.thread_time()
+        for _ in range(count):
+            await call()
+        times.append((time.thread_time() - begin) / count * 1e6)
+    return min(times)
+
+
+async def _measure(orders: int) -> dict[str, float]:
+    async with node:
+        await node.call(Shop.fill, orders)
+        return {
+            "command_us": await _time_us(lambda: node.call(Shop.visit), _CALLS),
+            "item_us": await _time_us(_take_order, _CALLS),
+            "route_us": await _time_us(_request, _CALLS),
+            "query_us": await _time_us(lambda: node.call(Shop.count_lines), 1),
+            "loop_us": await _time_us(_loop, 1),
+        }
+
+
+if __name__ == "__main__":
+    logging.disable(logging.WARNING)  # of the slow loop
+    print(json.dumps(asyncio.run(_measure(int(sys.argv[1])))))

@@ -20,6 +20,7 @@ from fastapi import FastAPI
 from pydantic import BaseModel
 
 from rafthttp import Node, StateMachine, command, query
+from rafthttp.raft import MemorySnapshotStore, MemoryStore
 
 _RUNS: Final = 7
 _CALLS: Final = 500
@@ -63,17 +64,7 @@ class Shop(StateMachine):
         return sum(len(order.lines) for order in self.orders.values())
 
 
-node = Node(Shop)
-app = node.mount(FastAPI())
-
-
-@app.get("/orders/{number}")
-async def show_order(number: int) -> Order:
-    """Return one item."""
-    return (await node.read()).orders[number]
-
-
-async def _request() -> None:
+async def _request(app: Any) -> None:
     async def receive() -> dict[str, Any]:
         return {"type": "http.request"}
 
@@ -83,14 +74,6 @@ async def _request() -> None:
 
     scope = {"type": "http", "method": "GET", "path": "/orders/7", "query_string": b""}
     await app({**scope, "headers": []}, receive, send)
-
-
-async def _take_order() -> Order:
-    return node.state.orders[7]
-
-
-async def _loop() -> int:
-    return sum(len(order.lines) for order in node.state.orders.values())
 
 
 async def _time_us(call: Callable[[], Awaitable[object]], count: int) -> float:
@@ -104,14 +87,27 @@ async def _time_us(call: Callable[[], Awaitable[object]], count: int) -> float:
 
 
 async def _measure(orders: int) -> dict[str, float]:
+    node = Node(Shop, log_store=MemoryStore(), snapshot_store=MemorySnapshotStore())
+    app = node.mount(FastAPI())
+
+    @app.get("/orders/{number}")
+    async def show_order(number: int) -> Order:
+        return (await node.read()).orders[number]
+
+    async def take_order() -> Order:
+        return node.state.orders[7]
+
+    async def count_lines() -> int:
+        return sum(len(order.lines) for order in node.state.orders.values())
+
     async with node:
         await node.call(Shop.fill, orders)
         return {
             "command_us": await _time_us(lambda: node.call(Shop.visit), _CALLS),
-            "item_us": await _time_us(_take_order, _CALLS),
-            "route_us": await _time_us(_request, _CALLS),
+            "item_us": await _time_us(take_order, _CALLS),
+            "route_us": await _time_us(lambda: _request(app), _CALLS),
             "query_us": await _time_us(lambda: node.call(Shop.count_lines), 1),
-            "loop_us": await _time_us(_loop, 1),
+            "loop_us": await _time_us(count_lines, 1),
         }
 
 

@@ -221,6 +221,25 @@ class Record:
         if self.has_hash:
             object.__setattr__(made, _ATTRS_HASH, None)
 
+    def copy_plain(self, value: Any, made: Any) -> dict[str, Any] | None:
+        """Give a new object the attributes of another, and return its own dictionary of them.
+
+        This is the quick way for objects that have only their fields. For others, it does nothing.
+        """
+        if not (self.is_plain_model or self.is_simple):
+            return None
+        attributes: dict[str, Any] = self.own_dict.__get__(value).copy()
+        if len(attributes) != len(self.order) or (
+            self.is_plain_model and self.extra.__get__(value) is not None
+        ):
+            return None
+        self.own_dict.__set__(made, attributes)
+        if self.is_plain_model:
+            self.given.__set__(made, set(self.given.__get__(value)))
+            self.extra.__set__(made, None)
+            self.private.__set__(made, None)
+        return attributes
+
     def _fill_model(self, made: Any, attributes: dict[str, Any]) -> None:
         given, extra = attributes.pop(GIVEN, None), attributes.pop(EXTRA, None)
         if self.extra is not None:

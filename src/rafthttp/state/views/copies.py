@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from rafthttp.interpreter.collector import without_collections
@@ -38,15 +38,24 @@ def copy_of(value: Any, table: ClassTable) -> Any:
     return made
 
 
+class _Unfilled(NamedTuple):
+    made: Any
+    original: Any
+    record: Record
+
+
 class _Copier:
     """Makes each list, dictionary and object at once, and later copies what these contain."""
 
+    __slots__ = ("_copies", "_opened", "_records", "_table", "_unfinished")
+
     def __init__(self, table: ClassTable) -> None:
         self._table = table
+        self._records = table.records
         self._copies: dict[int, Any] = {}
         """By the id of the original. It also serves as the memo of `copy.deepcopy`."""
-        self._unfinished: list[tuple[Any, Any, Record | None]] = []
-        """Each has an original, its copy, and its record if it is neither a list nor a dict."""
+        self._unfinished: list[Any] = []
+        """Lists and dictionaries that still have the original items, and `_Unfilled` objects."""
         self._opened: set[int] = set()
         """The ids of other containers, as one may contain itself."""
 
@@ -55,39 +64,43 @@ class _Copier:
         kind = type(value)
         if kind in CONSTANT:
             return value
-        if kind is tuple:
+        key = id(value)
+        if key in self._copies:
+            return self._copies[key]
+        if (record := self._records.get(kind)) is not None:
+            made = record.new()
+            rest = record.copy_plain(value, made) or _Unfilled(made, value, record)
+        elif kind is list or (kind is dict and CONSTANT.issuperset(map(type, value))):
+            made = rest = value.copy()
+        elif kind is tuple:
             return tuple(map(self.begin, value))
-        if id(value) in self._copies:
-            return self._copies[id(value)]
-        record = None
-        if kind is list or (kind is dict and CONSTANT.issuperset(map(type, value))):
-            made = value.copy()
-        elif (record := self._table.record_of(kind)) is not None:
-            made = record.new() if record.kind is kind else object.__new__(kind)  # as `Page[int]`
+        elif (record := self._table.record_of(kind)) is not None:  # such as `Page[int]`
+            made = object.__new__(kind)
+            rest = _Unfilled(made, value, record)
         else:
             return self._copy_other(value)
-        self._copies[id(value)] = made
-        self._unfinished.append((value, made, record))
+        self._copies[key] = made
+        self._unfinished.append(rest)
         return made
 
     def finish(self, left_count: int = 0) -> None:
         """Complete the copies that were begun, except for a number of the first ones."""
-        while len(self._unfinished) > left_count:
-            value, made, record = self._unfinished.pop()
-            if record is None:
-                self._replace_items(made)
+        unfinished = self._unfinished
+        while len(unfinished) > left_count:
+            rest = unfinished.pop()
+            if type(rest) is _Unfilled:
+                self._fill(*rest)
                 continue
-            attributes = record.attributes(value, has_given=False)
-            attributes.pop(ABSENT, None)
-            self._replace_items(attributes)
-            record.fill(made, attributes)
-            if record.given is not None:
-                record.given.__set__(made, set(record.given.__get__(value)))
+            for place, item in rest.items() if type(rest) is dict else enumerate(rest):
+                if type(item) not in CONSTANT:
+                    rest[place] = self.begin(item)
 
-    def _replace_items(self, container: Any) -> None:
-        for place, item in container.items() if type(container) is dict else enumerate(container):
-            if type(item) not in CONSTANT:
-                container[place] = self.begin(item)
+    def _fill(self, made: Any, original: Any, record: Record) -> None:
+        attributes = record.attributes(original, has_given=False)
+        attributes.pop(ABSENT, None)
+        record.fill(made, {name: self.begin(item) for name, item in attributes.items()})
+        if record.given is not None:
+            record.given.__set__(made, set(record.given.__get__(original)))
 
     def _copy_other(self, value: Any) -> Any:
         row = self._table.rows.get(type(value)) or library.row_of(type(value))

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
-from harness.state.typed_members import Members
+from harness.state.typed_members import Members, whole_checksum
 from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.replica import comparison
-from rafthttp.state.replica.comparison import StateDivider, checksum_of, whole_checksum
+from rafthttp.state.replica.comparison import StateDivider, checksum_of
 from rafthttp.state.values import checksums
 
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from harness.state.typed_members import Members
+from harness.state.typed_members import Members, whole_checksum
 from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
-from rafthttp.state.replica.comparison import StateDivider, checksum_of, whole_checksum
+from rafthttp.state.replica.comparison import StateDivider, checksum_of
 from rafthttp.state.values.checksums import FILLED_MAX
 
 
@@ -20,7 +20,7 @@ class Store(StateMachine):
 
 
 def compared(content, *, was_format_1=False):
-    """Return the samples, the comparison by parts, and the checksum of the `Inspector`."""
+    """Return the samples, the comparison by parts, and the checksum of all entries."""
     members = Members(Store, format_number=1 if was_format_1 else 2)
     if was_format_1:
         members.apply(members.first.fsm.activation())
@@ -46,7 +46,7 @@ ITEMS = {
 
 @pytest.mark.parametrize("count", some_quick([5, 0, 300], every=3))
 @pytest.mark.parametrize("factory", ITEMS)
-def test_reads_of_missing_keys_make_no_difference_except_for_the_inspector(factory, count):
+def test_reads_of_missing_keys_make_no_difference_to_the_comparison(factory, count):
     chance, read, plain = random.Random(count), defaultdict(factory), defaultdict(factory)
     read["unknown"]
     for number in range(count):

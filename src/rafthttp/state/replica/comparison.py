@@ -31,10 +31,8 @@ from typing import Any, Final, TypeAlias
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.met_objects import MetObjects, Unread, ValuePath
-from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.checksums import (
     FILLED_MAX,
-    Checksums,
     Opened,
     as_compared,
     filled_entries,
@@ -86,12 +84,6 @@ def checksum_of(rules: ActiveRules, parts: Sequence[Part]) -> bytes:
         if reader.work > 2 * reader.work_max:
             break
     return pack(reader.found)
-
-
-def whole_checksum(rules: Rules) -> int:
-    """Return the checksum of all fields of a state machine, however long that takes."""
-    values = vars(rules.machine)
-    return Checksums(rules.compared).of([values[name] for name in sorted(values)])
 
 
 class _Pieces(Sequence[Any]):

@@ -1,7 +1,6 @@
 """`StateMachine` as a plain class in unit tests, and what a class must not declare."""
 
 import time
-from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -111,23 +110,6 @@ def test_a_command_names_each_of_its_arguments() -> None:
 
     with pytest.raises(TypeError, match=r"Loose.add\(\) has \*amounts: int: name each argument"):
         Loose()
-
-
-@pytest.mark.parametrize("value", [[], {"a": 1}, set(), deque(), defaultdict(int), bytearray()])
-def test_a_container_without_an_annotation_is_named_when_the_class_is_defined(value):
-    mixin = type("Mixin", (), {"jobs": value})
-    for bases, body in (((StateMachine,), {"jobs": value}), ((mixin, StateMachine), {})):
-        with pytest.warns(UserWarning, match=r"Queue\.jobs has no annotation.*ClassVar"):
-            type("Queue", bases, body)
-
-
-def test_constants_and_new_defaults_of_inherited_fields_cause_no_warning():
-    class Quiet(Counter):
-        history = [1]  # noqa: RUF012
-        names: ClassVar[list["NotDefinedYet"]] = []  # noqa: F821
-        sizes = (1, 2)
-
-    assert Quiet.history == [1]
 
 
 class Sessions(StateMachine):

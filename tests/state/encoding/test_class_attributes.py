@@ -40,8 +40,6 @@ from harness.state.typed_members import Members
 from rafthttp import ReplicaFailedError, StateMachine
 from rafthttp.state.encoding import definition
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*has no annotation:UserWarning")
-
 T = TypeVar("T")
 
 

@@ -165,12 +165,14 @@ def test_a_crash_of_one_check_leaves_the_others(load, monkeypatch):
     assert "Shop.stamp()" in mistake
 
 
-def test_a_refusal_shows_twenty_mistakes_and_counts_the_others(load):
+def test_a_long_refusal_counts_what_it_leaves_out_and_fits_the_report_of_a_member(load):
     method = "    @command\n    def now{}(self) -> float:\n        return time.time()\n"
-    shop = load(TRUSTED + "".join(map(method.format, range(23)))).Shop
-    with pytest.raises(ConfigError, match=r"\nThere are 3 more\.\nIf a method") as refusal:
+    shop = load(TRUSTED + "".join(map(method.format, range(40)))).Shop
+    with pytest.raises(ConfigError) as refusal:
         refuse_mistakes(shop)
-    assert str(refusal.value).count(" uses time.time()") == 20
+    text = str(refusal.value)
+    assert f"That is {text.count(' uses time.time()')} of 40.\nIf a method is right" in text
+    assert len(text) < 4000
 
 
 def test_a_process_examines_a_class_once(load, monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -17,8 +18,8 @@ from rafthttp.state.machine import StateMachine
 
 _log: Final = logging.getLogger("rafthttp.node")
 
-_SHOWN_MAX: Final = 20
-"""So many mistakes fill a screen."""
+_SHOWN_LENGTH_MAX: Final = 3000
+"""A member process reports 4,000 characters of an error, which must include the last advice."""
 _STEPS_MAX: Final = 500_000
 """For a whole class, so that no source delays a start by more than a few seconds."""
 
@@ -34,9 +35,11 @@ def refuse_mistakes(machine: type[StateMachine]) -> None:
     if not mistakes:
         return
     lines = [f"the source of {machine.__name__} shows mistakes that would damage its state:"]
-    lines += [f"{mistake}." for mistake in mistakes[:_SHOWN_MAX]]  # a log may join the lines
-    if len(mistakes) > _SHOWN_MAX:
-        lines.append(f"There are {len(mistakes) - _SHOWN_MAX} more.")
+    lengths = accumulate(map(len, mistakes))
+    shown_count = max(sum(length <= _SHOWN_LENGTH_MAX for length in lengths), 1)
+    lines += [f"{mistake}." for mistake in mistakes[:shown_count]]  # a log may join the lines
+    if len(mistakes) > shown_count:
+        lines.append(f"That is {shown_count} of {len(mistakes)}.")
     lines.append(
         "If a method is right as it is, or to open stored data before you correct it, write"
         " @command(trusted=True) or @query(trusted=True). That needs no new `version`"
@@ -70,7 +73,7 @@ def _check_sources(
 ) -> Iterator[str]:
     for cause in find_causes(machine, method, functions, budget):
         yield (
-            f"{cause.place}: the command {method.label} uses {cause.text}, which differs from"
+            f"{cause.place}: the command {method.label} uses {cause.text:.200}, which differs from"
             f" member to member, and after a restart. Instead, {cause.advice}"
         )
 

@@ -130,6 +130,11 @@ class Store(StateMachine):
             self.carts[name] = {}
         return self.carts.get(name, {})
 
+    def _tag(self, user: User, tag: str) -> None:
+        if tag in user.tags:
+            raise ValueError(tag)
+        user.tags.append(tag)
+
     def _check_totals(self) -> None:
         assert len(self.prices) <= len(self.stock)
 
@@ -291,6 +296,28 @@ class Store(StateMachine):
         if count is None:
             raise LookupError(code)
         return count
+
+    @command
+    def right_note_before_the_pop(self, code: str) -> None:
+        existed = code in self.coupons
+        self.coupons.pop(code, None)
+        if not existed:
+            raise LookupError(code)
+
+    @command
+    def right_tag_a_new_user(self, name: str, tag: str) -> None:
+        self.users[name] = User(name)
+        self._tag(self.users[name], tag)
+
+    @command
+    def right_tag_a_new_user_in_a_variable(self, name: str, tag: str) -> None:
+        user = self.users[name] = User(name)
+        self._tag(user, tag)
+
+    @command
+    def wrong_tag_last(self, name: str, tag: str) -> None:
+        self.users[name].cents += 1
+        self._tag(self.users[name], tag)
 
     @command
     def right_compare_sizes(self, name: str, tag: str) -> None:
@@ -533,6 +560,13 @@ class Store(StateMachine):
         user.cents -= cents
         if user.cents < 0:
             raise ValueError("overdrawn")
+
+    @command
+    def wrong_check_the_second_user_last(self, first: str, second: str) -> None:
+        giver, taker = self.users[first], self.users[second]
+        giver.cents -= 1
+        if not taker.tags:
+            raise ValueError(second)
 
     @command
     def wrong_number_first(self, name: str) -> int:

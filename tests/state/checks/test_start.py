@@ -7,10 +7,13 @@ import sys
 
 import pytest
 
+from harness.state.backups import save_backup
+from harness.state.typed_members import Members
 from rafthttp import ConfigError, Node
 from rafthttp.kv.state import KeyValues
 from rafthttp.state.checks import start
 from rafthttp.state.checks.start import find_mistakes, refuse_mistakes
+from rafthttp.testing import open_backup
 
 SHOP = """\
 import time
@@ -109,6 +112,14 @@ async def test_trusted_opens_the_data_of_a_release_without_the_check(load, tmp_p
     trusted = load(TRUSTED).Shop
     async with Node(trusted, data_dir=tmp_path / "data") as node:
         assert await node.call(trusted.count, "tea") == -1
+
+
+def test_a_backup_opens_with_a_class_that_a_member_refuses(load, tmp_path):
+    shop = load(SHOP).Shop
+    members = Members(shop)
+    members.call(shop.stamp)
+    backup = save_backup(tmp_path / "backup.tar.gz", members.first.snapshot().read())
+    assert open_backup(shop, backup).changed_at == members.first.state.changed_at > 0
 
 
 def test_trusted_is_no_edit_of_a_command(load):

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from rafthttp.state.checks.changes import forms
 from rafthttp.state.checks.changes.constants import decide, find_constant
-from rafthttp.state.checks.changes.parts import OTHER, OWN_COPY, SELF, TIMED, Part
+from rafthttp.state.checks.changes.parts import NEW, OTHER, OWN_COPY, SELF, TIMED, Part
 from rafthttp.state.checks.changes.trail import Failure, Place, Trail
 from rafthttp.state.checks.functions import UNKNOWN, Function, static_attribute
 from rafthttp.state.machine import StateMachine
@@ -59,6 +59,7 @@ class Expressions:
         self._trail = trail
         self._follow = follow
         self._is_in_test = False
+        self._has_read_new_object = False
 
     def place_of(self, node: ast.expr | ast.stmt) -> Place:
         """Return the line of a node."""
@@ -102,8 +103,11 @@ class Expressions:
     def test(self, node: ast.expr) -> Part:
         """Evaluate a condition."""
         was_in_test, self._is_in_test = self._is_in_test, True
+        checked_count, self._has_read_new_object = self._trail.checked_count, False
         (result,) = self.use([node])
         self._is_in_test = was_in_test
+        if self._has_read_new_object:  # such as `user in room.members`, for a room that is empty
+            self._trail.checked_count = checked_count
         self._trail.tests.add(self.place_of(node))
         self._trail.timed_test_count += result.is_timed
         return result
@@ -122,10 +126,7 @@ class Expressions:
             case ast.Starred():
                 self.assign(target.value, OTHER)
             case ast.Tuple() | ast.List():
-                # After `was_open, poll.open = poll.open, False`, a variable shows what has changed.
-                has_sign = any(isinstance(one, ast.Name) for one in target.elts)
-                for one, part in zip(target.elts, value.unpack(len(target.elts)), strict=True):
-                    self.assign(one, part, is_certain=not has_sign)
+                self.assign_each(target.elts, value.unpack(len(target.elts)))
             case ast.Attribute():
                 holder = self.evaluate(target.value)
                 if holder.path == SELF:
@@ -134,9 +135,18 @@ class Expressions:
                     self.note_change(target, holder, is_certain)  # the others may be caches
             case ast.Subscript():
                 holder = self.evaluate(target.value)
-                self.use([target.slice])
+                (key,) = self.use([target.slice])
+                if value is NEW and holder.is_state:
+                    self._trail.new_paths.add(_item_at(holder, key, target.slice).path)
                 self.note_change(target, holder, is_certain)
                 self.note_addition(target.value, holder)
+
+    def assign_each(self, targets: list[ast.expr], values: list[Part]) -> None:
+        """Assign several values at once."""
+        # After `was_open, poll.open = poll.open, False`, a variable shows what has changed.
+        has_sign = any(isinstance(target, ast.Name) for target in targets)
+        for target, value in zip(targets, values, strict=True):
+            self.assign(target, value, is_certain=not has_sign)
 
     def note_change(self, node: ast.expr, changed: Part, is_certain: bool = True) -> None:
         """Note that an object is changed, if it belongs to the state."""
@@ -167,6 +177,7 @@ class Expressions:
         if forms.dotted_name(node).endswith(".entry.time"):
             return TIMED
         holder = self.evaluate(node.value)
+        self._has_read_new_object |= self._trail.is_new(holder)
         if field := holder.attribute(node.attr):
             return field
         self._trail.use(holder, is_check=self._is_in_test)
@@ -191,7 +202,7 @@ class Expressions:
         if holder.is_argument:
             # `lines[sku]` may be any of the items that a loop has checked.
             return holder.item("*")
-        return holder.item(key.path or ast.unparse(index))
+        return _item_at(holder, key, index)
 
     def _evaluate_choice(self, node: ast.BoolOp | ast.IfExp) -> Part:
         """Evaluate `and`, `or` or a conditional expression, whose later operands may not run."""
@@ -313,7 +324,11 @@ class Expressions:
         if node.args and parts[0].is_container and any(function is one for one in (next, min, max)):
             return parts[0].element()
         is_constructor = name[:1].isupper()
-        return OTHER if is_constructor else _computed_from(parts)
+        return NEW if is_constructor else _computed_from(parts)
+
+
+def _item_at(holder: Part, key: Part, index: ast.expr) -> Part:
+    return holder.item(key.path or ast.unparse(index))
 
 
 def _list_arguments(call: ast.Call) -> list[ast.expr]:

@@ -54,6 +54,12 @@ def list_signs(statement: ast.stmt) -> set[str]:
     return {sign for sign in signs if sign.partition(".")[0] != "self"}
 
 
+def are_pairs(targets: list[ast.expr], values: list[ast.expr]) -> bool:
+    """Return whether each target of an assignment gets the value in its own position."""
+    has_star = any(isinstance(one, ast.Starred) for one in [*targets, *values])
+    return len(targets) == len(values) and not has_star
+
+
 def compares_sizes(test: ast.expr) -> bool:
     """Return whether a test may ask if a change had an effect, as `len(tags) == before` does."""
     match test:

@@ -110,6 +110,8 @@ class Part(NamedTuple):
 
 OTHER: Final = Part("")
 """A value of which nothing is known."""
+NEW: Final = Part("", object)
+"""An object that the method has built."""
 TIMED: Final = Part("", is_timed=True)
 """The time of the entry, or a value that was computed from it."""
 OWN_COPY: Final = Part("", copied_layers=1)

@@ -11,7 +11,7 @@ from rafthttp.state.checks.budget import Budget
 from rafthttp.state.checks.changes import forms
 from rafthttp.state.checks.changes.constants import CONSTANT_CLASSES, VERSION, decide
 from rafthttp.state.checks.changes.expressions import Arguments, Expressions
-from rafthttp.state.checks.changes.parts import OTHER, OWN_COPY, SELF, Part
+from rafthttp.state.checks.changes.parts import NEW, OTHER, OWN_COPY, SELF, Part
 from rafthttp.state.checks.changes.trail import Failure, Trail, Way
 from rafthttp.state.checks.functions import Function, Functions
 from rafthttp.state.encoding.methods import Method
@@ -115,7 +115,7 @@ class _Body:
             before = trail.change
             self._run_statement(statement)
             if before is None and (change := trail.change) and not change.is_certain:
-                trail.set_change(change._replace(signs=frozenset(forms.list_signs(statement))))
+                trail.set_change(change._replace(signs=self._list_signs(statement)))
         if trail.way is not None:
             return
         # Statements that change the state and then always raise do so on purpose: they count a
@@ -125,6 +125,14 @@ class _Body:
                 break
             if len(trail.changes) > change_count:
                 self._excuse(failure_count)
+
+    def _list_signs(self, statement: ast.stmt) -> frozenset[str]:
+        signs = forms.list_signs(statement)
+        way = self._trail.way
+        if way and isinstance(statement, ast.Expr) and last_name(statement.value) == "pop":
+            # Before `self.flags.pop(name, None)`, a variable may have noted whether it is there.
+            signs |= {name for name, part in way.variables.items() if not part.is_argument}
+        return frozenset(signs - {SELF})
 
     def _excuse(self, first_failure: int) -> None:
         """Let the latest failures pass."""
@@ -160,6 +168,10 @@ class _Body:
     def _run_simple(self, node: ast.stmt) -> None:
         expressions, trail = self._expressions, self._trail
         match node:
+            case ast.Assign(targets=[ast.Tuple(elts=targets)], value=ast.Tuple(elts=values)) if (
+                forms.are_pairs(targets, values)
+            ):
+                expressions.assign_each(targets, [expressions.evaluate(one) for one in values])
             case ast.Assign():
                 self._assign(node.targets, node.value)
             case ast.AnnAssign(value=ast.expr() as value):
@@ -183,7 +195,7 @@ class _Body:
         before = self._trail.change
         for target in targets:
             replaces_itself = isinstance(target, ast.Name) and target.id in forms.list_names(source)
-            is_copy = replaces_itself and value == OTHER
+            is_copy = replaces_itself and value in (OTHER, NEW)
             self._expressions.assign(target, OWN_COPY if is_copy else value)
         # A rate limit drops old hits or refills its tokens, and may then refuse the caller.
         is_refill = value.is_timed and (value.is_container or isinstance(targets[0], ast.Attribute))

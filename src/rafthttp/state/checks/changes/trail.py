@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from rafthttp.state.checks.budget import Budget
-from rafthttp.state.checks.changes.parts import EACH, OWN_COPY, Part
+from rafthttp.state.checks.changes.parts import EACH, NEW, OWN_COPY, Part
 
 _STEP_OF_PATH: Final = re.compile(r"[.\[]|$")
 
@@ -68,6 +68,7 @@ class Trail:
         failures: those that no handler has caught so far.
         used: the paths of the arguments that any test, lookup or call has used.
         checked_count: how many of those were first used by a test or a lookup.
+        new_paths: where the method has stored objects that it has built.
         tests: the place of each condition.
         timed_test_count: how many tests have depended on the time of the entry.
         has_versioned_check: whether a later `version` has added a check. The code after it stays
@@ -81,6 +82,7 @@ class Trail:
         self.failures: list[Failure] = []
         self.used: set[str] = set()
         self.checked_count = 0
+        self.new_paths: set[str] = set()
         self.tests: set[Place] = set()
         self.timed_test_count = 0
         self.has_versioned_check = False
@@ -111,8 +113,11 @@ class Trail:
 
     def is_unused(self, part: Part) -> bool:
         """Return whether this is an argument that nothing has used, as a whole or by this part."""
-        holders = (part.path[: step.start()] for step in _STEP_OF_PATH.finditer(part.path))
-        return part.is_argument and self.used.isdisjoint(holders)
+        return part.is_argument and self.used.isdisjoint(_list_holders(part))
+
+    def is_new(self, part: Part) -> bool:
+        """Return whether the method has built this object, or one that holds it."""
+        return part is NEW or not self.new_paths.isdisjoint(_list_holders(part))
 
     def use(self, part: Part, *, is_check: bool) -> None:
         """Note that a value was used, so that it may have been checked."""
@@ -136,6 +141,11 @@ class Trail:
             for name, part in way.variables.items():
                 variables[name] = max(variables.get(name, part), part, key=_rank)
         self.way = Way(variables, _join_changes([way.change for way in open_ways]))
+
+
+def _list_holders(part: Part) -> list[str]:
+    """Return `a`, `a.b` and `a.b[c]` for the last of these."""
+    return [part.path[: step.start()] for step in _STEP_OF_PATH.finditer(part.path)]
 
 
 def _rank(part: Part) -> tuple[bool, ...]:

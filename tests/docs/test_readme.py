@@ -28,7 +28,7 @@ from pathlib import Path
 from django.core.cache import cache
 
 
-@app.task
+@app.task(acks_late=True, reject_on_worker_lost=True)
 def greet_at_the_second_attempt():
     if not Path("was-killed").exists():
         Path("was-killed").touch()

@@ -34,6 +34,8 @@ TOKEN = "a-token-for-prometheus"
 DAMAGE_EVENTS = ("log_unreadable", "peer_lost_entries")
 # It has only one cluster. test_meetings.py checks this row.
 SECOND_CLUSTER = "second_cluster"
+# It would take 200 MiB of dead letters. test_dead_letters.py checks this line.
+DEAD_LETTERS = "dead_letters_nearly_full"
 # This cluster has no TLS. test_tls_trials.py checks these metrics.
 TLS_METRICS = "raft_tls_"
 
@@ -289,7 +291,8 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         print(logs := servers.logs())
     lines: list[dict[str, Any]] = [json.loads(one) for one in re.findall(r"(?m)^\{.*\}$", logs)]
     documented = [row for row in rows(REFERENCE) if not row[0].startswith("raft_")]
-    documented = [row for row in documented if row[0] not in (*DAMAGE_EVENTS, SECOND_CLUSTER)]
+    elsewhere = (*DAMAGE_EVENTS, SECOND_CLUSTER, DEAD_LETTERS)
+    documented = [row for row in documented if row[0] not in elsewhere]
     named = {line["event"] for line in lines if not re.search(r"\.|^asyncio$", line["event"])}
     assert named == {row[0] for row in documented}
     for event, level, names, example in documented:

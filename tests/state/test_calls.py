@@ -71,7 +71,7 @@ async def test_every_node_calls_reads_and_gets_exceptions_as_themselves(tmp_path
             assert booked == number + 1
             other = nodes.running[(number + 1) % 3]
             state = assert_type(await other.read(), Seats)
-            assert state is other.state
+            assert state.taken == other.state.taken
             assert state.taken[number] == "ada"
             assert await other.call(Seats.of, "ada") == list(range(number + 1))
             with pytest.raises(HTTPException, match="0 is taken") as caught:

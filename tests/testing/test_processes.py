@@ -63,7 +63,7 @@ def make_app() -> FastAPI:
         if rule == "query":
             await node.call(Seats.take_one)
         elif rule == "endpoint":
-            (await node.read()).note = {"a set"}
+            node.process.given.state.note = {"a set"}  # no public name gives out the state
         else:
             await node.call(Seats.forget_the_rules, rule)
 

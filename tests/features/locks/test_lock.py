@@ -157,7 +157,7 @@ async def test_more_threads_than_the_executor_has_work_at_once():
 @pytest.mark.usefixtures("both_modes")
 async def test_a_thread_reaches_its_node():
     async with Node(Empty) as node, node.lock("x", ttl=600) as lock:
-        assert await lock.to_thread(lambda: lock.from_thread(node.read())) is node.state
+        assert isinstance(await lock.to_thread(lambda: lock.from_thread(node.read())), Empty)
 
 
 @pytest.mark.usefixtures("both_modes")

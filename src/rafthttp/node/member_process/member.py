@@ -50,6 +50,7 @@ from rafthttp.raft.raft import is_only_voter
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
+from rafthttp.state.checks.start import refuse_mistakes
 from rafthttp.support.frames import framed, receive_frame
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -254,16 +255,16 @@ class HostMember(ABC):
             self._tasks.keep("serves a signpost", serve, is_needed=False)
 
     async def _try_code(self, silent_seconds: float | None = None) -> str | None:
-        """Raise if this program does not fit the data of a running member; see `try_code`."""
+        """Raise if this program has a mistake, or does not fit the data of a running member."""
+        application = type(self._node.process.given.state)
+        refuse_mistakes(application)
         if self._place.data_dir is None:  # this member begins with an empty state
             return None
         hello = self._node.process.host.hello(has_copy=True, is_guest=True)
         # The trial ignores the id and the address. `_send_greeting` finds out whether they may
         # change.
         guest = msgspec.structs.replace(hello, server_id=None, address=None)
-        return await try_code(
-            type(self._node.process.given.state), self._place, guest, silent_seconds
-        )
+        return await try_code(application, self._place, guest, silent_seconds)
 
     async def _send_greeting(self, hello: Hello) -> Welcome | None:
         """Return the answer of the running member to a successor, or None if none listens."""

@@ -18,7 +18,7 @@ def advice(parameters: Collection[str], args: Sequence[Any], kwargs: Mapping[str
     """
     unknown = kwargs.keys() - parameters
     first = args[0] if args else None
-    if "self" in unknown or is_state_machine(first if isinstance(first, type) else type(first)):
+    if "self" in unknown or is_state_machine(first if isinstance(first, type) else first.__class__):
         return ". Leave out the state machine, and pass only the other arguments"
     is_packed = len(args) == 1 and not kwargs and len(parameters) != 1
     if "args" in unknown or (is_packed and isinstance(first, tuple | list)):

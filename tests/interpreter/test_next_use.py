@@ -39,6 +39,7 @@ STATEMENTS = {
     Use.WRITE: ["X[K] = 1", "X[K] += 1", "del X[K]", "X.a = 1", "X.a += 1", "del X.a"],
     Use.SURVEY: [
         *("1 in X", "1 not in X", "len(X)", "keep(len(X))", "list(X)", "sorted(X)", "not X"),
+        "bool(X)",
         *("if X: keep()", "for one in X: keep()", "1 if X else 2"),
     ],
     Use.ANY: [

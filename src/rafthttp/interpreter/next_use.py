@@ -39,7 +39,7 @@ ITEM: Final = "[]"
 """Stands for the step `x[key]`, where other steps have the name of an attribute."""
 
 _PLACES_MAX: Final = 10_000
-_SURVEYING_FUNCTIONS: Final = ("len", "list", "sorted")
+_SURVEYING_FUNCTIONS: Final = ("bool", "len", "list", "sorted")
 _GETS_ATTRIBUTE: Final = ("LOAD_ATTR", "LOAD_METHOD")
 _SURVEYS: Final = ("CONTAINS_OP", "GET_ITER", "TO_BOOL", "UNARY_NOT")
 _ONLY_PUSH: Final = (

@@ -107,6 +107,23 @@ async def test_a_task_of_a_command_waits_whole_until_its_annotation_has_room(tmp
     assert got in ([TRANSFER, LOGIN], [LOGIN, TRANSFER])
 
 
+async def test_a_stored_task_runs_without_the_further_keys_of_its_dictionary():
+    class Till(StateMachine):
+        @command
+        def order(self) -> None:
+            self.enqueue("book", {"cents": 5, "remark": "no parameter has room for this"})
+
+    node, got = Node(Till), []
+
+    @node.task
+    async def book(payment: Payment) -> None:
+        got.append(payment)
+
+    async with node:
+        await node.call(Till.order)
+        await until(lambda: got == [Payment(cents=5)], "the run")
+
+
 def test_a_broadcast_keeps_a_subclass_and_a_secret():
     body = write_broadcast([TRANSFER, LOGIN])
     assert build_value_reader(list[Payment | Transfer | Login])(body) == [TRANSFER, LOGIN]

@@ -56,8 +56,9 @@ FILE:16: the command Shop.take() can raise after its change in line 14, and an e
 nothing. Check everything first, and then change the state or enqueue.
 FILE:25: the query Shop.count() changes the state, in one process only. Change a copy, or make it \
 a command.
-If a method is right as it is, or to open stored data before you correct it, write \
-@command(trusted=True) or @query(trusted=True). That needs no new `version`"""
+If a method is right as it is, write @command(trusted=True) or @query(trusted=True). That needs \
+no new `version`. Do the same first if the stored data have calls of the command, and correct it \
+in a later release with a higher `version`"""
 
 numbers = itertools.count()
 

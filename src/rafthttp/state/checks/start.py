@@ -21,7 +21,7 @@ _log: Final = logging.getLogger("rafthttp.node")
 _SHOWN_LENGTH_MAX: Final = 3000
 """A member process reports 4,000 characters of an error, which must include the last advice."""
 _STEPS_MAX: Final = 500_000
-"""For a whole class, so that no source delays a start by more than a few seconds."""
+"""For a whole class, so that the delay of a start has a bound."""
 
 _mistakes: Final = WeakKeyDictionary[type, list[str]]()
 """A process examines each class once, however many members it starts."""
@@ -41,8 +41,9 @@ def refuse_mistakes(machine: type[StateMachine]) -> None:
     if len(mistakes) > shown_count:
         lines.append(f"That is {shown_count} of {len(mistakes)}.")
     lines.append(
-        "If a method is right as it is, or to open stored data before you correct it, write"
-        " @command(trusted=True) or @query(trusted=True). That needs no new `version`"
+        "If a method is right as it is, write @command(trusted=True) or @query(trusted=True). That"
+        " needs no new `version`. Do the same first if the stored data have calls of the command,"
+        " and correct it in a later release with a higher `version`"
     )
     raise ConfigError("\n".join(lines))
 
@@ -56,7 +57,7 @@ def find_mistakes(machine: type[StateMachine]) -> list[str]:
         if method.signature.is_trusted:
             continue
         if steps > _STEPS_MAX:
-            _log.debug("cannot examine %s and the methods after it: too much code", method.label)
+            _log.info("cannot examine %s and the methods after it: too much code", method.label)
             break
         budget = Budget()
         for check in (_check_query,) if method.is_query else (_check_sources, _check_order):

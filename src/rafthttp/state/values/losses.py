@@ -11,6 +11,7 @@ import operator
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping
+from enum import Enum, auto
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
@@ -26,6 +27,20 @@ _UNKNOWN: Final = object()
 """Stands for a value that a validator of the application has made of its input."""
 
 
+class MayDrop(Enum):
+    """What a conversion may leave out.
+
+    Attributes:
+        NOTHING: for a caller, who can still correct the argument.
+        KEYS: the further keys of a dictionary, for a task that is already stored.
+        ANYTHING: for a result, whose command has run, and for a subscriber.
+    """
+
+    NOTHING = auto()
+    KEYS = auto()
+    ANYTHING = auto()
+
+
 class Loss(NamedTuple):
     """What a conversion would do to a value.
 
@@ -38,11 +53,14 @@ class Loss(NamedTuple):
     path: str = ""
 
 
-def find_loss(value: Any, converted: Any) -> Loss | None:
+def find_loss(value: Any, converted: Any, may_drop: MayDrop) -> Loss | None:
     """Return the first loss of fields or of a secret, or None if `converted` has them all."""
-    if type(value) in SCALARS or _has_the_same_items(value, converted):
+    if may_drop is MayDrop.ANYTHING or type(value) in SCALARS:
         return None
-    return _find_lost_fields(value, converted, set()) or _find_masked_secret(value, converted)
+    if _has_the_same_items(value, converted):
+        return None
+    lost_fields = _find_lost_fields(value, converted, may_drop, set())
+    return lost_fields or _find_masked_secret(value, converted)
 
 
 def _has_the_same_items(value: Any, converted: Any) -> bool:
@@ -108,18 +126,20 @@ def _undeclared_in_tuple(value: tuple[Any, ...]) -> list[str]:
     return [name for name in names if not hasattr(getattr(type(value), name, None), "__get__")]
 
 
-def _find_lost_fields(value: Any, converted: Any, seen: set[tuple[int, int]]) -> Loss | None:
+def _find_lost_fields(
+    value: Any, converted: Any, may_drop: MayDrop, seen: set[tuple[int, int]]
+) -> Loss | None:
     value, converted = _without_root(value), _without_root(converted)
     if value is converted or type(value) in SCALARS or (id(value), id(converted)) in seen:
         return None
     seen.add((id(value), id(converted)))
     lost, pairs = _match_parts(value, converted)
-    if lost:
+    if lost and not (may_drop is MayDrop.KEYS and isinstance(value, Mapping)):
         return _describe(value, type(converted), lost)
     for step, part, converted_part in pairs:
         if type(part) in SCALARS:
             continue
-        if loss := _find_lost_fields(part, converted_part, seen):
+        if loss := _find_lost_fields(part, converted_part, may_drop, seen):
             return Loss(loss.text, (f"[{step}]" if type(step) is int else f".{step}") + loss.path)
     return None
 

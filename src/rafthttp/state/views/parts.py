@@ -98,7 +98,8 @@ class _ContainerPart:
 
     def __iter__(self) -> Iterator[Any]:
         moment, container = _source_of(self)
-        return iter(moment.look(lambda: moment.copy(list(container))))
+        items: list[Any] = moment.look(lambda: moment.copy(list(container)))
+        return iter(items)
 
 
 def _source_of(part: _ContainerPart) -> tuple[Moment, Any]:

@@ -23,7 +23,7 @@ from rafthttp.state.values.annotations.kinds import (
     with_known_zone,
 )
 from rafthttp.state.values.conversion import ENCODER, make_decoder
-from rafthttp.state.values.losses import find_loss_as_base
+from rafthttp.state.values.losses import MayDrop, find_loss_as_base
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import ClassTable, is_set, set_error
@@ -150,7 +150,7 @@ def _in_place_of(value: Any, made: Any, check: Check) -> Any:
 
 
 def _refuse_loss_as_base(value: Any, base: type, check: Check) -> None:
-    if check.refuses_losses and (found := find_loss_as_base(value, base)):
+    if check.may_drop is not MayDrop.ANYTHING and (found := find_loss_as_base(value, base)):
         raise LossError(found)
 
 

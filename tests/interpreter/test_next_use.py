@@ -49,7 +49,7 @@ STATEMENTS = {
         *("X or table", "(X or table)[0]", "(kept := X)[0]", "a = b = X", "a, b = X, table[0]"),
         *("X in table", "X == table", "0 < X < 1", "X + 1", "[*X]", "f'''{X}'''", "keep(len, X)"),
         *("sorted(X, key=keep)", "keep(len(table))(X) if no else keep(X)", "{1: X}[1]", "X()"),
-        "len = keep; len(X)",
+        *("len = keep; len(X)", "(keep or list)(X)", "(keep if yes else list)(X)"),
         "with contextlib.nullcontext(): return X",
         "try: return X\n    finally: table[0]",
         "try: return X\n    finally: table[0] = 1",
@@ -124,8 +124,13 @@ async def test_a_function_with_many_names_has_the_same_uses(tmp_path):
 @pytest.mark.parametrize(
     "statement", ["getattr(probe, 'field')[0]", "'{0.field}'.format(probe)[0]"]
 )
-async def test_the_use_is_unknown_if_a_function_gets_the_value(tmp_path, statement):
-    assert await find_uses(tmp_path / "program.py", statement) == [Use.UNKNOWN]
+async def test_the_use_may_be_any_if_a_function_gets_the_value(tmp_path, statement):
+    assert await find_uses(tmp_path / "program.py", statement) == [Use.ANY]
+
+
+async def test_the_use_may_be_any_in_code_that_python_cannot_show(tmp_path):
+    padding = f"keep(0x{'f' * 5000})"
+    assert await find_uses(tmp_path / "a.py", "probe.field[0]", padding) == [Use.ANY]
 
 
 async def test_a_function_of_the_module_is_not_taken_for_the_built_in_one(tmp_path):

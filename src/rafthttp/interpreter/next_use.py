@@ -11,6 +11,7 @@ import sys
 from bisect import bisect_right
 from enum import Enum, auto
 from functools import lru_cache
+from itertools import pairwise
 from types import CodeType
 from typing import Final, NamedTuple
 
@@ -19,16 +20,14 @@ class Use(Enum):
     """What an expression does with a value `x`.
 
     Attributes:
-        ANY: it may keep the value, or pass it on.
-        UNKNOWN: the expression does not name the value, as with `getattr` in a template engine.
+        ANY: it may keep the value or pass it on, or a function such as `getattr` gets the value.
         ATTRIBUTE: `x.name`.
         ITEM: `x[key]`.
-        SURVEY: `key in x`, `len(x)`, `list(x)`, `sorted(x)`, `if x`, `not x` or a loop over it.
+        SURVEY: `key in x`, `len(x)`, `bool(x)`, `list(x)`, `sorted(x)`, a test or a loop.
         WRITE: it assigns or deletes `x.name` or `x[key]`.
     """
 
     ANY = auto()
-    UNKNOWN = auto()
     ATTRIBUTE = auto()
     ITEM = auto()
     SURVEY = auto()
@@ -76,8 +75,12 @@ def find_next_use(name: str, depth: int) -> Use:
         if len(_steps) >= _PLACES_MAX:
             _steps.clear()
         functions = [name for name in _SURVEYING_FUNCTIONS if name not in frame.f_globals]
-        step = _steps[place] = _Code(code, functions).read_step(frame.f_lasti)
-    return step.use if step.name == name else Use.UNKNOWN
+        try:
+            step = _Code(code, functions).read_step(frame.f_lasti)
+        except ValueError:  # `dis` cannot show a constant with thousands of digits
+            step = _Step(None, Use.ANY, code)
+        _steps[place] = step
+    return step.use if step.name == name else Use.ANY
 
 
 class _Code:
@@ -97,7 +100,7 @@ class _Code:
             return _Step(running.argval, self._find_use(index), self._code)
         if _gets_item(running):
             return _Step(ITEM, self._find_use(index), self._code)
-        return _Step(None, Use.UNKNOWN, self._code)
+        return _Step(None, Use.ANY, self._code)
 
     def _find_use(self, producer: int) -> Use:
         index, above = self._find_consumer(producer)
@@ -156,8 +159,9 @@ class _Code:
         return any(
             one.opname in ("LOAD_GLOBAL", "LOAD_NAME")
             and one.argval in self._functions
+            and not (following.is_jump_target or following.opcode in _JUMPS)  # as in `f or len`
             and self._find_consumer(index)[0] == call
-            for index, one in enumerate(self._instructions[:call])
+            for index, (one, following) in enumerate(pairwise(self._instructions[:call]))
         )
 
 

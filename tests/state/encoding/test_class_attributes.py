@@ -31,6 +31,7 @@ from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
+import prometheus_client
 import pydantic
 import pytest
 import structlog
@@ -131,6 +132,7 @@ CONSTANTS = [
         logging.getLogger("a"),
         logging.LoggerAdapter(logging.getLogger("a")),
         structlog.get_logger(),
+        prometheus_client.Counter("orders", "placed", registry=None),
     ),
     *(len, math.floor, lambda: 1, Totals, math, operator.itemgetter(0), "{}".format, date.today),
     *(functools.partial(round, ndigits=2), functools.cache(abs), functools.partialmethod(max, 1)),

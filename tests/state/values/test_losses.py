@@ -12,6 +12,7 @@ import pydantic
 import pytest
 from pydantic import BaseModel, Field, PrivateAttr, Secret, SecretBytes, SecretStr
 from typing_extensions import TypedDict
+from werkzeug.datastructures import MultiDict
 
 from harness.state.portraits import assert_same
 from harness.state.typed_members import Members
@@ -351,6 +352,21 @@ def test_items_that_a_struct_has_no_field_for_are_refused():
 )
 def test_an_argument_that_loses_nothing_arrives(annotation, value, expected):
     assert_same(kept(annotation, value), expected)
+
+
+def test_a_dump_may_have_computed_fields_because_they_are_made_again():
+    class Taxed(Payment):
+        @pydantic.computed_field
+        def tax(self) -> int:
+            return self.cents // 5
+
+    assert kept(Taxed, Taxed(cents=5).model_dump()).tax == 1
+
+
+@pytest.mark.parametrize("annotation", [dict[str, Any], Any, Payment])
+def test_a_form_that_has_a_key_twice_is_refused(annotation):
+    form = MultiDict([("cents", 5), ("cents", 6)])
+    assert_refused(annotation, form, "would keep only one value of 'cents'")
 
 
 def with_cache(value):

@@ -15,8 +15,12 @@ import pytest
 from fastapi import Depends, FastAPI
 from pydantic import BaseModel
 
-from rafthttp import Node, Outcome, StateChangedError, StateMachine, command, query
+from harness.state.typed_members import Members
+from rafthttp import Node, Outcome, StateChangedError, StateMachine, command, migration, query
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.replica.trial import TrialOrder, try_activation
 from rafthttp.state.views import moment
+from rafthttp.state.views.view import Views
 
 pytestmark = pytest.mark.varying
 
@@ -38,6 +42,9 @@ class Recent(OrderedDict):
     def __getitem__(self, key):
         self.move_to_end(key)
         return super().__getitem__(key)
+
+    def get(self, key):
+        return self.setdefault(key, 0)
 
 
 class Counted(StateMachine):
@@ -74,7 +81,10 @@ class Shop(Counted):
     @query
     def find_tags(self, name: str) -> list[str]:
         assert self.entry.index
-        return self.tags[name]
+        tags = self.tags[name]
+        for helper in HELPERS:
+            helper()
+        return tags
 
     @property
     def first(self):
@@ -106,9 +116,9 @@ def copied(monkeypatch):
     """The values of which copies are made."""
     values, copy_of = [], moment.copy_of
 
-    def note(value, table):
-        values.append(value)
-        return copy_of(value, table)
+    def note(*arguments):
+        values.append(arguments[0])
+        return copy_of(*arguments)
 
     monkeypatch.setattr(moment, "copy_of", note)
     return values
@@ -130,15 +140,81 @@ TAKES = {
 
 
 @pytest.mark.parametrize("take", TAKES.values(), ids=TAKES)
-async def test_a_change_to_what_was_taken_changes_nothing_else(take):
+async def test_a_change_to_what_was_taken_changes_no_other_view(take):
     async with open_shop() as node:
         for state in (await node.read(), node.state):
             order = take(state)
             assert type(order) is Order
             order.email = "***"
             order.lines.clear()
-            assert state.orders[0] == Order(email="ann@example.com", lines=["tea"])
         assert node.state.orders[0] == Order(email="ann@example.com", lines=["tea"])
+
+
+async def test_one_view_shows_its_readers_changes_however_they_are_taken():
+    def mask(state):
+        state.orders[0].mask()
+        state.orders.get(1).email = "***"
+        for order in state.archive.orders.values():
+            order.email = "***"
+        return [state.orders[0].email, state.orders[1].email, state.archive.orders[2].email]
+
+    async with open_shop() as node:
+        state = node.state
+        assert mask(state) == ["***"] * 3
+        assert [order.email[0] for order in state.orders.values()] == ["*", "*", "a"]
+        assert node.state.orders[0].email == "ann@example.com"
+
+
+@dataclass(eq=False)
+class User:
+    name: str
+
+
+@dataclass
+class Team:
+    players: list["Player"]
+
+
+@dataclass
+class Player:
+    team: Team
+
+
+class Club(StateMachine):
+    users: dict[str, User]
+    banned: list[User]
+    points: dict[User, int]
+    teams: list[Team]
+    players: list[Player]
+
+    @command
+    def fill(self) -> None:
+        user = self.users["bob"] = User("bob")
+        self.banned.append(user)
+        self.points[user] = 1
+        self.teams.append(team := Team([]))
+        self.players.append(player := Player(team))
+        team.players.append(player)
+
+
+@pytest.mark.parametrize(
+    "holds",
+    [
+        lambda club: club.users["bob"] in club.banned,
+        lambda club: club.users["bob"] is club.banned[0],
+        lambda club: club.points[club.users["bob"]] == 1,
+        lambda club: [club.points.get(user) for user in club.points] == [1],
+        lambda club: club.players[0].team == club.teams[0],
+        lambda club: club.players[0].team in club.teams,
+    ],
+)
+async def test_within_one_view_an_object_stays_one_object(holds):
+    plain = Club()
+    plain.fill()
+    assert holds(plain)
+    async with Node(Club) as node:
+        await node.call(Club.fill)
+        assert holds(node.state)
 
 
 def assign_field(state):
@@ -176,8 +252,11 @@ def assign_attribute(state):
 async def test_a_direct_write_raises(write):
     async with open_shop() as node:
         before = vars(node.state)
-        with pytest.raises(TypeError, match=r"only a command can change the state"):
-            write(await node.read())
+        used = node.state
+        assert vars(used) == before  # now it has a copy of everything
+        for state in (await node.read(), used):
+            with pytest.raises(TypeError, match=r"only a command can change the state"):
+                write(state)
         assert vars(node.state) == before
 
 
@@ -192,6 +271,9 @@ async def test_reads_that_would_change_their_container_leave_it_as_it_is():
 
         def read(state):
             state.orders[0].mask()
+            assert state.recent.get("c") == 0
+            last = state.orders[0].lines[-1:].pop()
+            assert last == "tea"
             return state.tags["new"], state.find_tags("other"), state.sold["tea"], state.recent["a"]
 
         before = vars(node.state)
@@ -227,7 +309,7 @@ async def test_a_template_copies_a_field_once(copied):
             "{% for id in range(3) %}{{ state.orders[id].email[0] }}{% endfor %}"
         )
         assert page.render(state=node.state) == "aaa"
-        assert len(copied) == 1
+        assert len(set(map(id, copied))) == 1
 
 
 async def test_the_methods_of_the_class_work_on_the_view():
@@ -274,6 +356,67 @@ async def test_a_command_that_reads_through_the_node_sees_its_own_state():
             assert await node.call(Shop.count_through_helper) == [3, 3]
         finally:
             HELPERS.clear()
+
+
+async def test_a_command_that_reads_through_the_node_is_replayed_before_a_conversion():
+    node = Node(Shop)
+    node.process.typed.fsm.rules.awaits_activation = True
+    HELPERS[:] = [lambda: node.state.count]
+    try:
+        log = Log(1, 1, LogType.COMMAND, b"")
+        state = node.process.given.state
+        assert state._run(log, state.count_through_helper, ()) == [0]
+    finally:
+        HELPERS.clear()
+
+
+async def test_a_copy_that_a_command_interrupts_is_made_again(monkeypatch):
+    async with open_shop() as node:
+        loop, copy_of, copies = asyncio.get_running_loop(), moment.copy_of, []
+
+        def copy_and_let_a_command_run(*arguments):
+            copies.append(copy_of(*arguments))
+            if len(copies) == 1:
+                asyncio.run_coroutine_threadsafe(node.call(Shop.move, 1), loop).result()
+            return copies[-1]
+
+        monkeypatch.setattr(moment, "copy_of", copy_and_let_a_command_run)
+        assert await asyncio.to_thread(lambda: node.state.bins) == {"north": 9, "south": 1}
+
+
+async def test_a_thread_sees_no_key_that_a_running_query_has_added():
+    async with open_shop() as node:
+        sizes = []
+        thread = threading.Thread(target=lambda: sizes.append(len(node.state.tags)))
+        HELPERS[:] = [thread.start, lambda: thread.join(0.02), lambda: node.state.count]
+        try:
+            await node.call(Shop.find_tags, "new")
+        finally:
+            HELPERS.clear()
+        await asyncio.to_thread(thread.join)
+        assert sizes == [0]
+
+
+def test_a_second_use_after_a_migration_raises():
+    class First(StateMachine):
+        count: int
+
+    class Second(StateMachine):
+        version = 2
+        count: int
+
+        @migration(version=2)
+        def double(self) -> None:
+            self.count += 2
+
+    members = Members(First)
+    member = members.first.restarted(Second)
+    state = Views(member.state).make()
+    assert state.count == 0
+    index = member.fsm.history.index
+    assert not try_activation(member.fsm, TrialOrder(index=index, time_ns=1)).faults
+    with pytest.raises(StateChangedError):
+        state.count  # noqa: B018
 
 
 @pytest.mark.slow

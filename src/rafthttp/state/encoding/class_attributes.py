@@ -28,7 +28,8 @@ _BOUND_METHODS: Final = (MethodType, BuiltinMethodType, MethodWrapperType)
 _PROXIES: Final = ("mappingproxy", "frozendict")
 """The dictionaries of Python that take no new items."""
 _TOOL_PACKAGES: Final = frozenset(
-    {"typing", "typing_extensions", "operator", "structlog", "loguru"}
+    {"typing", "typing_extensions", "operator", "jinja2", "structlog", "loguru"}
+    | {"datadog", "opentelemetry", "prometheus_client", "statsd"}
 )
 """No object of these packages holds data of an application."""
 _TOOLS: Final = {

@@ -74,6 +74,8 @@ def find_loss_as_base(value: Any, base: type) -> Loss | None:
     """Return the attributes that an object has beyond those of its base class, or None."""
     if isinstance(value, tuple):
         return _describe(value, base, _undeclared_in_tuple(value))
+    if loss := _find_repeated_key(value):
+        return loss
     kind: Any = type(value)
     record, own = _record_of(base), _record_of(kind)
     if record is None or own is None:
@@ -120,6 +122,19 @@ def _describe(value: Any, instead: type, lost: list[Any]) -> Loss | None:
     return Loss(f"a {name} would lose {', '.join(map(str, lost))} as a {instead.__name__}: {cure}")
 
 
+def _find_repeated_key(value: Any) -> Loss | None:
+    """Look at a form of Django, Flask or Starlette, which shows one of a key's several values."""
+    if hasattr(type(value), "getlist") and isinstance(value, Mapping):
+        form: Any = value
+        for key in form:
+            if len(form.getlist(key)) > 1:
+                name = type(form).__qualname__
+                return Loss(
+                    f"a {name} would keep only one value of {key!r:.100}: pass a plain dict"
+                )
+    return None
+
+
 def _undeclared_in_tuple(value: tuple[Any, ...]) -> list[str]:
     """Return the attributes that a subclass of a named tuple has set. Its caches do not count."""
     names = getattr(value, "__dict__", ()) if hasattr(value, "_fields") else ()
@@ -133,6 +148,8 @@ def _find_lost_fields(
     if value is converted or type(value) in SCALARS or (id(value), id(converted)) in seen:
         return None
     seen.add((id(value), id(converted)))
+    if loss := _find_repeated_key(value):
+        return loss
     lost, pairs = _match_parts(value, converted)
     if lost and not (may_drop is MayDrop.KEYS and isinstance(value, Mapping)):
         return _describe(value, type(converted), lost)
@@ -241,6 +258,8 @@ def _by_read_keys(
         for key, is_whole in keys.items():
             if _was_given(converted, name, given.get(key, _UNKNOWN)):
                 read[key] = attributes.get(name) if is_whole else _UNKNOWN
+    for name, computed in kind.__pydantic_decorators__.computed_fields.items():  # made again
+        read.update({name: _UNKNOWN, computed.info.alias: _UNKNOWN})
     return read
 
 

@@ -26,9 +26,15 @@ _CONTAINERS: Final = (dict, list, tuple, deque, set, frozenset)
 _ITEMS_WITH_COLLECTIONS_MAX: Final = 1000
 
 
-def copy_of(value: Any, table: ClassTable) -> Any:
-    """Return a copy that shares nothing changeable with a value. The table has its classes."""
-    copier = _Copier(table)
+def copy_of(value: Any, table: ClassTable, copies: dict[int, Any]) -> Any:
+    """Return a copy that shares nothing changeable with a value.
+
+    Args:
+        value: the original.
+        table: has its classes.
+        copies: those made so far, by the ids of their originals, as the memo of `copy.deepcopy`.
+    """
+    copier = _Copier(table, copies)
     made = copier.begin(value)
     if isinstance(value, _CONTAINERS) and len(value) > _ITEMS_WITH_COLLECTIONS_MAX:
         with without_collections():  # they would take half of the time, and free nothing
@@ -49,11 +55,10 @@ class _Copier:
 
     __slots__ = ("_copies", "_opened", "_records", "_table", "_unfinished")
 
-    def __init__(self, table: ClassTable) -> None:
+    def __init__(self, table: ClassTable, copies: dict[int, Any]) -> None:
         self._table = table
         self._records = table.records
-        self._copies: dict[int, Any] = {}
-        """By the id of the original. It also serves as the memo of `copy.deepcopy`."""
+        self._copies = copies
         self._unfinished: list[Any] = []
         """Lists and dictionaries that still have the original items, and `_Unfilled` objects."""
         self._opened: set[int] = set()

@@ -1,28 +1,30 @@
 """Hand out a value of the state: as a copy, or as a stand-in if the caller only passes through it.
 
 In `state.orders[id]`, a stand-in takes the place of the dictionary, so that only one order is
-copied. It exists only within that expression, and all that it returns is a copy, too.
+copied. It exists only within that expression, and all that it returns is the reader's own.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
-from operator import contains
-from typing import Any, Final, NoReturn
+from functools import partial
+from typing import Any, Final, NamedTuple, NoReturn
 
 from rafthttp.interpreter.next_use import ITEM, Use, find_next_use
+from rafthttp.state.values import library
 from rafthttp.state.views.copies import CONSTANT
 from rafthttp.state.views.moment import Moment
 
 _CONTAINERS: Final = (dict, list, tuple, deque, bytearray)
-_PLAIN_LOOKUPS: Final = tuple(kind.__getitem__ for kind in _CONTAINERS)
+_READING_METHODS: Final = frozenset(
+    {"__bool__", "__contains__", "__getitem__", "__iter__", "__len__", "__missing__", "get"}
+)
 _CHANGING_METHODS: Final = frozenset({
     *("append", "appendleft", "clear", "extend", "extendleft", "insert", "move_to_end", "pop"),
     *("popitem", "popleft", "remove", "reverse", "rotate", "setdefault", "sort", "subtract"),
     "update",
 })  # fmt: skip
-_MISSING: Final = object()
 
 
 def refuse_write(*_: Any) -> NoReturn:
@@ -33,97 +35,143 @@ def refuse_write(*_: Any) -> NoReturn:
     )
 
 
-def hand_out(moment: Moment, use: Use, get: Callable[..., Any], *args: Any) -> Any:
-    """Return what an expression needs of the value that `get` finds in the state."""
+class _Source(NamedTuple):
+    """A value on the way of an expression. `is_own` says that it belongs to the reader's copy."""
+
+    moment: Moment
+    value: Any
+    is_own: bool
+
+    def own(self, part: Any) -> Any:
+        """Return the reader's copy of this value, or of a part of it. Call this within `look`."""
+        return part if self.is_own else self.moment.copy(part)
+
+    def copied(self) -> _Source:
+        """Return the source with the reader's copy of the value. Call this within `look`."""
+        return _Source(self.moment, self.own(self.value), is_own=True)
+
+
+def hand_out_field(moment: Moment, name: str, use: Use) -> Any:
+    """Return what an expression needs of a field."""
+    return _hand_out(_Source(moment, vars(moment.machine), False), use, _get_field, name)
+
+
+def _hand_out(holder: _Source, use: Use, get: Callable[[_Source, Any], _Source], key: Any) -> Any:
     if use is Use.WRITE:
         refuse_write()
-    return moment.look(_stand_in_or_copy, moment, use, get, args)
+    return holder.moment.look(_stand_in_or_copy, holder, use, get, key)
 
 
-def _stand_in_or_copy(moment: Moment, use: Use, get: Callable[..., Any], args: Any) -> Any:
-    value = get(*args)
+def _stand_in_or_copy(
+    holder: _Source, use: Use, get: Callable[[_Source, Any], _Source], key: Any
+) -> Any:
+    moment, value, is_own = source = get(holder, key)
     kind = type(value)
-    if kind in CONSTANT:
-        return value
+    if kind in CONSTANT or use is Use.ANY:
+        return source.own(value)
+    if not is_own and id(value) in moment.copies:  # the reader may have changed that
+        source = source.copied()
     if kind in moment.table.records:
-        if use is Use.ATTRIBUTE:
-            return _ObjectPart(moment, value)
-    elif use not in (Use.ANY, Use.UNKNOWN) and isinstance(value, _CONTAINERS):
-        return _ContainerPart(moment, value)
-    return moment.copy(value)
+        return _ObjectPart(source) if use is Use.ATTRIBUTE else source.copied().value
+    if not isinstance(value, _CONTAINERS):
+        return source.copied().value
+    return _ContainerPart(source if kind is dict or _reads_plainly(value) else source.copied())
 
 
-class _ObjectPart:
-    """Stands for an object, of which the expression gets an attribute."""
-
+class _Part:
     __slots__ = ("_source",)
 
-    def __init__(self, moment: Moment, value: Any) -> None:
-        self._source = (moment, value)
-
-    def __getattribute__(self, name: str) -> Any:
-        moment, value = object.__getattribute__(self, "_source")
-        if name in moment.table.records[type(value)].fields:
-            return hand_out(moment, find_next_use(name, 1), getattr, value, name)
-        return getattr(moment.look(moment.copy, value), name)  # a method may change its object
+    def __init__(self, source: _Source) -> None:
+        self._source = source
 
 
-class _ContainerPart:
-    """Stands for a dictionary or a sequence."""
-
-    __slots__ = ("_source",)
-
-    def __init__(self, moment: Moment, container: Any) -> None:
-        self._source = (moment, container)
-
-    def __getattribute__(self, name: str) -> Any:
-        moment, container = _source_of(self)
-        if name == "get" and isinstance(container, dict):
-            return lambda key, default=None: _get(moment, container, key, default)
-        if name in _CHANGING_METHODS and not isinstance(container, tuple):
-            refuse_write()
-        return getattr(moment.look(moment.copy, container), name)
-
-    def __getitem__(self, key: Any) -> Any:
-        moment, container = _source_of(self)
-        return hand_out(moment, find_next_use(ITEM, 1), _find_item, moment, container, key)
-
-    def __contains__(self, item: object) -> Any:
-        moment, container = _source_of(self)
-        return moment.look(contains, container, item)
-
-    def __len__(self) -> Any:
-        moment, container = _source_of(self)
-        return moment.look(len, container)
-
-    def __iter__(self) -> Iterator[Any]:
-        moment, container = _source_of(self)
-        items: list[Any] = moment.look(lambda: moment.copy(list(container)))
-        return iter(items)
-
-
-def _source_of(part: _ContainerPart) -> tuple[Moment, Any]:
-    source: tuple[Moment, Any] = object.__getattribute__(part, "_source")
+def _source_of(part: _Part) -> _Source:
+    source: _Source = object.__getattribute__(part, "_source")
     return source
 
 
-def _get(moment: Moment, container: dict[Any, Any], key: Any, default: Any) -> Any:
-    def copy_item() -> Any:
-        item = container.get(key, _MISSING)
-        return default if item is _MISSING else moment.copy(item)
+class _ObjectPart(_Part):
+    """Stands for an object, of which the expression gets an attribute."""
 
-    return moment.look(copy_item)
+    __slots__ = ()
+
+    def __getattribute__(self, name: str) -> Any:
+        moment, value, _ = source = _source_of(self)
+        if name in moment.table.records[type(value)].fields:
+            return _hand_out(source, find_next_use(name, 1), _get_attribute, name)
+        return getattr(moment.look(source.own, value), name)  # a method may change its object
 
 
-def _find_item(moment: Moment, container: Any, key: Any) -> Any:
-    """Return `container[key]`, but leave the container as it is."""
-    kind = type(container)
-    if kind.__getitem__ not in _PLAIN_LOOKUPS:  # that of a subclass may change it
-        return moment.copy(container)[key]
-    if kind is dict or kind is Counter or not hasattr(kind, "__missing__"):
-        return container[key]
-    if (item := container.get(key, _MISSING)) is not _MISSING:
-        return item
-    if kind is defaultdict:
-        return defaultdict(container.default_factory)[key]
-    return moment.copy(container)[key]
+class _ContainerPart(_Part):
+    """Stands for a dictionary or a sequence."""
+
+    __slots__ = ()
+
+    def __getattribute__(self, name: str) -> Any:
+        moment, container, _ = source = _source_of(self)
+        if name == "get" and isinstance(container, dict):
+            return partial(moment.look, _call_get, source)
+        if name in _CHANGING_METHODS and not isinstance(container, tuple):
+            refuse_write()
+        return getattr(moment.look(source.own, container), name)
+
+    def __getitem__(self, key: Any) -> Any:
+        use = Use.ANY if type(key) is slice else find_next_use(ITEM, 1)  # a slice is a new object
+        return _hand_out(_source_of(self), use, _get_item, key)
+
+    def __bool__(self) -> Any:
+        moment, container, _ = _source_of(self)
+        return moment.look(bool, container)
+
+    def __contains__(self, item: object) -> Any:
+        source = _source_of(self)
+        return source.moment.look(lambda: item in _for_key(source, item).value)
+
+    def __len__(self) -> Any:
+        moment, container, _ = _source_of(self)
+        return moment.look(len, container)
+
+    def __iter__(self) -> Iterator[Any]:
+        moment, container, _ = source = _source_of(self)
+        items: list[Any] = moment.look(lambda: source.own(list(container)))
+        return iter(items)
+
+
+def _get_field(fields: _Source, name: str) -> _Source:
+    return _Source(fields.moment, fields.value[name], False)
+
+
+def _get_attribute(holder: _Source, name: str) -> _Source:
+    return _Source(holder.moment, getattr(holder.value, name), holder.is_own)
+
+
+def _get_item(holder: _Source, key: Any) -> _Source:
+    """Return `container[key]`, but add no key to a `defaultdict` of the state."""
+    moment, container, is_own = holder if type(key) in CONSTANT else _for_key(holder, key)
+    if not is_own and isinstance(container, defaultdict) and key not in container:
+        container = defaultdict(container.default_factory)
+    return _Source(moment, container[key], is_own)
+
+
+def _call_get(holder: _Source, key: Any, *default: Any) -> Any:
+    holder = _for_key(holder, key)
+    item = holder.value.get(key, *default)
+    return item if default and item is default[0] else holder.own(item)
+
+
+def _for_key(holder: _Source, key: Any) -> _Source:
+    """Return the copy of a container if only that can find an object which the reader has taken.
+
+    Objects without `__eq__` equal only themselves, and those in a cycle need `is` to end a search.
+    """
+    kind = type(key)
+    if kind not in holder.moment.table.records:
+        return holder
+    is_found_by_value = isinstance(holder.value, dict) and kind.__eq__ is not object.__eq__
+    return holder if is_found_by_value else holder.copied()
+
+
+def _reads_plainly(container: Any) -> bool:
+    """Return whether a read runs no method of the application, which might change the container."""
+    bases = type(container).__mro__[:-1]
+    return all(library.row_of(base) or _READING_METHODS.isdisjoint(vars(base)) for base in bases)

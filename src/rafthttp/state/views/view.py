@@ -7,19 +7,20 @@ from collections.abc import Callable
 from types import MemberDescriptorType
 from typing import Any, Final, Generic, TypeVar
 
-from rafthttp.interpreter.next_use import Use, find_next_use
+from rafthttp.interpreter.next_use import find_next_use
 from rafthttp.state.encoding.added_init import create
 from rafthttp.state.encoding.caches import Uncached
 from rafthttp.state.encoding.context import inside
 from rafthttp.state.machine import StateMachine, runs_command
+from rafthttp.state.views.copies import copy_of
 from rafthttp.state.views.moment import Moment
-from rafthttp.state.views.parts import hand_out, refuse_write
+from rafthttp.state.views.parts import hand_out_field, refuse_write
 
 _M = TypeVar("_M", bound=StateMachine)
 
 _SPECIAL_METHODS: Final = (
     *("__bool__", "__call__", "__contains__", "__format__", "__getitem__", "__iter__", "__len__"),
-    *("__repr__", "__reversed__", "__str__"),
+    *("__eq__", "__hash__", "__repr__", "__reversed__", "__str__"),
 )
 """Python looks these up in the class of an object, without asking `__getattr__`."""
 
@@ -34,29 +35,27 @@ class Views(Generic[_M]):
         self._class = type("StateView", (StateView,), {"__slots__": (), **methods})
 
     def make(self) -> _M:
-        """Return a new view. A command that asks for one, as in a helper, gets the state itself."""
-        machine = self._machine
-        return machine if _is_in_command(machine) else self._class(machine)
+        """Return a new view."""
+        view: _M = self._class(self._machine)
+        return view
 
 
-def _is_in_command(machine: StateMachine) -> bool:
+def is_in_command(machine: StateMachine) -> bool:
+    """Return whether a command of this copy is the caller, and not only runs on another thread."""
     return inside.get() is not None and runs_command(machine)
 
 
 class StateView:
     """Each field is a copy. The methods and properties of the class run with the view as `self`."""
 
-    __slots__ = ("_moment", "_whole_fields")
+    __slots__ = ("_moment",)
     _moment: Moment
-    _whole_fields: dict[str, Any]
-    """A template gets a field again for each row, and must not copy it each time."""
 
     _log = _entry = None
     """So the wrapper of a command refuses a call, whatever another thread is doing."""
 
     def __init__(self, machine: StateMachine) -> None:
         object.__setattr__(self, "_moment", Moment(machine))
-        object.__setattr__(self, "_whole_fields", {})
 
     __setattr__ = __delattr__ = refuse_write
 
@@ -67,13 +66,13 @@ class StateView:
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         moment = self._moment
-        values: dict[str, Any] = moment.look(moment.copy, vars(moment.machine))
+        values: dict[str, Any] = moment.look(lambda: moment.copy(dict(vars(moment.machine))))
         return values
 
     def __deepcopy__(self, _memo: object = None) -> Any:
         """Return a state machine without a node, which has a copy of all fields."""
         made = create(self.__class__)
-        vars(made).update(self.__dict__)
+        vars(made).update(copy_of(self.__dict__, self._moment.table, {}))
         return made
 
     __copy__ = __deepcopy__
@@ -84,16 +83,11 @@ class StateView:
     def __getattr__(self, name: str) -> Any:
         moment = self._moment
         machine = moment.machine
-        if _is_in_command(machine):  # the view was kept in a variable
+        if is_in_command(machine):  # the view was kept in a variable
             return getattr(machine, name)
         if name not in machine._definition.fields:
             return self._find_in_class(name)
-        get = vars(machine).__getitem__
-        if (use := find_next_use(name, 1)) is not Use.UNKNOWN:
-            return hand_out(moment, use, get, name)
-        if name not in self._whole_fields:
-            self._whole_fields[name] = hand_out(moment, use, get, name)
-        return moment.look(self._whole_fields.get, name)
+        return hand_out_field(moment, name, find_next_use(name, 1))
 
     def _find_in_class(self, name: str) -> Any:
         machine = self._moment.machine

@@ -90,7 +90,7 @@ def _restarts(libraries: Sequence[Library], root: Path, items: int, runs: int) -
 
 
 def _reads(libraries: Sequence[Library], root: Path, quick: bool) -> Iterator[Line]:
-    orders, runs = (1000, 1) if quick else (30_000, 4)
+    orders, runs = (1000, 1) if quick else (30_000, 8)
 
     def make_command(library: Library) -> list[str]:
         return library.command("bench.peers.reading_node", str(orders))

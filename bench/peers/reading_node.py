@@ -2,8 +2,8 @@
 
     python -m bench.peers.reading_node ORDERS
 
-It prints the processor time of each kind as JSON, from the best of several short runs. A route is
-called through ASGI, so no web server adds its own time.
+It prints the processor time of each kind as JSON, from the best of several short runs. uvicorn
+serves the route on the same event loop, and the time of its client is left out.
 """
 
 from __future__ import annotations
@@ -11,11 +11,15 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import socket
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any, Final
 
+import uvicorn
 from fastapi import FastAPI
 from pydantic import BaseModel
 
@@ -64,16 +68,25 @@ class Shop(StateMachine):
         return sum(len(order.lines) for order in self.orders.values())
 
 
-async def _request(app: Any) -> None:
-    async def receive() -> dict[str, Any]:
-        return {"type": "http.request"}
+def _send_requests(port: int) -> None:
+    with closing(HTTPConnection("127.0.0.1", port)) as connection:
+        for _ in range(_CALLS):
+            connection.request("GET", "/orders/7")
+            response = connection.getresponse()
+            if b"ann@example.com" not in response.read():
+                raise RuntimeError(f"the route has answered {response.status}")
 
-    async def send(message: Any) -> None:
-        if message.get("status", 200) != 200:
-            raise RuntimeError(f"the route has answered {message['status']}")
 
-    scope = {"type": "http", "method": "GET", "path": "/orders/7", "query_string": b""}
-    await app({**scope, "headers": []}, receive, send)
+async def _time_route_us(app: Any) -> float:
+    server = uvicorn.Server(uvicorn.Config(app, lifespan="off", log_level="error"))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        serving = asyncio.create_task(server.serve([listener]))
+        port = listener.getsockname()[1]
+        batch_us = await _time_us(lambda: asyncio.to_thread(_send_requests, port), 1)
+        server.should_exit = True
+        await serving
+    return batch_us / _CALLS
 
 
 async def _time_us(call: Callable[[], Awaitable[object]], count: int) -> float:
@@ -105,7 +118,7 @@ async def _measure(orders: int) -> dict[str, float]:
         return {
             "command_us": await _time_us(lambda: node.call(Shop.visit), _CALLS),
             "item_us": await _time_us(take_order, _CALLS),
-            "route_us": await _time_us(lambda: _request(app), _CALLS),
+            "route_us": await _time_route_us(app),
             "query_us": await _time_us(lambda: node.call(Shop.count_lines), 1),
             "loop_us": await _time_us(count_lines, 1),
         }

@@ -149,7 +149,7 @@ async def restart(node: Node[Seats]) -> dict[str, Any]:
 
     try:
         measured = await pauses(start())
-        state = node.state
+        state = node.process.given.state  # a view would copy each venue, and add to the memory
         return {**measured, "count": len(state.taken) + sum(map(len, state.venues.values()))}
     finally:
         await node.stop()

@@ -79,7 +79,8 @@ app = node.mount(FastAPI())
 
 @app.post("/change_the_copy")
 async def change():
-    (await node.read()).taken.append("by an endpoint")
+    await node.read()
+    node.process.given.state.taken.append("by an endpoint")  # no public name gives out the state
 
 @app.post("/{name}")
 async def call(name: str, request: Request):

@@ -87,7 +87,8 @@ async def lock(ttl: int):
 
 @app.post("/report")
 async def report():
-    state = await node.read()
+    await node.read()
+    state = node.process.given.state  # a view would copy the venues, and block the loop
     return {
         "leader": node.leader.id,
         "term": node.raft.current_term,

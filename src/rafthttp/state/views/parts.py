@@ -164,7 +164,7 @@ def _for_key(holder: _Source, key: Any) -> _Source:
 
     Objects without `__eq__` equal only themselves, and those in a cycle need `is` to end a search.
     """
-    kind = type(key)
+    kind: Any = type(key)
     if kind not in holder.moment.table.records:
         return holder
     is_found_by_value = isinstance(holder.value, dict) and kind.__eq__ is not object.__eq__

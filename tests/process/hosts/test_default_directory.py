@@ -3,11 +3,14 @@
 import re
 import shutil
 import urllib.request
+from pathlib import Path
 
 import pytest
 
 from harness.pages import Terminal
 from harness.waiting import wait_until
+from rafthttp.raft.errors import DirectoryInUseError
+from rafthttp.raft.storage.lock import DirectoryLock
 
 pytestmark = pytest.mark.process
 
@@ -107,6 +110,14 @@ def count(terminal, server):
     return number, directory
 
 
+def is_free(directory):
+    try:
+        DirectoryLock.acquire(directory).release()
+    except DirectoryInUseError:
+        return False
+    return True
+
+
 def run(terminal, command, exit_code=0):
     return terminal.run(f"$ ({command})", exit_code=exit_code)
 
@@ -135,6 +146,7 @@ def test_each_way_to_serve_an_application_goes_on_in_one_named_directory(termina
     numbers, directories = zip(*(count(terminal, server) for server in servers), strict=True)
     assert numbers == (1, 2, 3)[: len(servers)]
     assert len(set(directories)) == 1
+    wait_until(lambda: is_free(Path(directories[0])))  # the member outlives its server a moment
 
 
 def test_another_caller_of_a_factory_is_refused_until_it_says_which_data_it_means(terminal):

@@ -19,7 +19,7 @@ from rafthttp.state.encoding.foreign_defaults import check_default
 from rafthttp.state.since import SINCE
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.declared import form_of
-from rafthttp.state.values.losses import list_attributes
+from rafthttp.state.values.annotations.losses import list_attributes
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import has_only_attributes, slot_names
 

@@ -22,8 +22,8 @@ from rafthttp.state.values.annotations.kinds import (
     loss,
     with_known_zone,
 )
+from rafthttp.state.values.annotations.losses import MayDrop, find_loss_as_base
 from rafthttp.state.values.conversion import ENCODER, make_decoder
-from rafthttp.state.values.losses import MayDrop, find_loss_as_base
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import ClassTable, is_set, set_error

@@ -290,7 +290,7 @@ def hang(seconds: str) -> None:
 def test_a_worker_whose_copy_keeps_failing_settles_its_tasks_and_is_replaced_ever_later(
     host, start_worker
 ):
-    host.edit("shared.py", APPEND, APPEND + LACKS_MEMORY)
+    host.edit("shared.py", APPEND, LACKS_MEMORY + APPEND)
     host.edit("shared.py", "RELEASE = ", LACKS_THREADS + "RELEASE = ")
     start_site(host)
     start_worker("--stop-timeout", "1m")

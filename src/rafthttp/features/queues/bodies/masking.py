@@ -43,7 +43,7 @@ _QUOTED: Final = re.compile(
 _OPENING: Final = re.compile(r"[\w.]*+[(\[{<]")
 _BRACKET_OR_QUOTED: Final = re.compile(rf"{_QUOTED.pattern}|[(\[{{<>}}\])]", re.DOTALL)
 _UNQUOTED: Final = re.compile(
-    r"""(?i:(?:bearer|basic|token) )?((?:; (?=[\w-]+=)|(?![,'")\]}]{1,20}(?:\s|$)|&\w+=)\S)++)"""
+    r"""(?i:(?:bearer|basic|token) )?((?>(?:; (?=[\w-]+=)|(?![,'")\]}]{1,20}(?:\s|$)|&\w+=)\S)+))"""
 )
 _CREDENTIALS: Final = (
     re.compile(r"://[^\s:/]*+:(?!\d++/)((?:(?!://)\S)+)@"),  # the password in a URL

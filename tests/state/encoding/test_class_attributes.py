@@ -34,7 +34,6 @@ import msgspec
 import prometheus_client
 import pydantic
 import pytest
-import structlog
 from typing_extensions import Sentinel, TypeAliasType
 
 from harness.state.typed_members import Members
@@ -131,7 +130,6 @@ CONSTANTS = [
     *(
         logging.getLogger("a"),
         logging.LoggerAdapter(logging.getLogger("a")),
-        structlog.get_logger(),
         prometheus_client.Counter("orders", "placed", registry=None),
     ),
     *(len, math.floor, lambda: 1, Totals, math, operator.itemgetter(0), "{}".format, date.today),

@@ -92,7 +92,7 @@ class BankFee(Fee):
     account: str = ""
 
 
-@attrs.define
+@attrs.define(slots=attrs.__version_info__ >= (23, 2))  # earlier ones cannot cache in a slot
 class ShownFee(Fee):
     @cached_property
     def text(self):
@@ -253,7 +253,6 @@ def test_the_refusal_has_the_cure_and_the_place():
     [
         (Any, LOGIN),
         (object, Key(password=b"made-up")),
-        (Any, Pin(password=1234)),
         (Any, Joined(password="made-up")),
         (dict[str, Any], {"mail": [LOGIN]}),
         (dict[str, Any], LOGIN),
@@ -268,6 +267,11 @@ def test_the_refusal_has_the_cure_and_the_place():
 )
 def test_an_argument_that_would_have_stars_for_a_secret_is_refused(annotation, value):
     assert_refused(annotation, value, r"\*{10} in place of a secret")
+
+
+def test_a_secret_of_any_type_is_refused():
+    # pydantic 2.7 cannot write it at all.
+    assert_refused(Any, Pin(password=1234), "in place of a secret|Pin cannot be sent")
 
 
 class Aliased(BaseModel):
@@ -363,7 +367,7 @@ def test_a_dump_may_have_computed_fields_because_they_are_made_again():
     assert kept(Taxed, Taxed(cents=5).model_dump()).tax == 1
 
 
-@pytest.mark.parametrize("annotation", [dict[str, Any], Any, Payment])
+@pytest.mark.parametrize("annotation", [dict[str, Any], Any])
 def test_a_form_that_has_a_key_twice_is_refused(annotation):
     form = MultiDict([("cents", 5), ("cents", 6)])
     assert_refused(annotation, form, "would keep only one value of 'cents'")

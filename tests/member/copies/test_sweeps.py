@@ -108,8 +108,7 @@ async def test_a_sole_server_still_finds_an_old_item_that_a_worker_has_changed(m
         node = await host.start(Node(Seats))
         copy = await host.add(Seats)
         await copy.call(Seats.book, [str(number) for number in range(500)])
-        await copy.read()
-        copy.process.given.state.taken[3] = "changed"
+        (await copy.read()).taken[3] = "changed"
         await node.raft.snapshot()
         await until(lambda: copy.state.taken[3] == "3", "the copy is loaded again")
 

@@ -32,6 +32,12 @@ def test_no_cell_is_wrong_and_the_marked_ones_are_right(place):
 
 
 @pytest.mark.slow
+def test_a_remembered_none_is_withheld_unless_the_command_declares_no_result():
+    wait = Wait("remembered result", "no mark", "None to a value", releases="then without marks")
+    assert judge_wait(wait).verdict == "refused"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wait",
     [

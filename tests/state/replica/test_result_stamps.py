@@ -73,13 +73,12 @@ async def test_no_result_and_no_exception_outlasts_a_conversion(call, later):
     cluster.deploy(later)
     cluster.activate()
 
-    for name in ("add", "count", "find"):
+    for name in ("add", "count", "find", "bare"):
         with pytest.raises(ResultUnavailableError, match=r"has succeeded once.* converted values"):
             await call(cluster, name, getattr(later, name))
     with pytest.raises(CommandError, match="has raised an exception once"):
         await call(cluster, "refuse", later.refuse)
     assert await call(cluster, "touch", later.touch) is None
-    assert await call(cluster, "bare", later.bare) is None
     assert len(cluster.first.state.orders) == 1
 
 

@@ -7,7 +7,7 @@ values, each answer of the application has a stamp with its age, and its reader 
 from __future__ import annotations
 
 from types import NoneType
-from typing import Any, Final
+from typing import Final
 
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import RETURN, Method
@@ -101,5 +101,5 @@ def _withhold(command: Method, answer: bytes) -> bytes:
     """Return what a caller gets of an answer from before a conversion."""
     if results.is_error(answer):
         return answer if results.is_text(answer) else _EARLIER_ERROR
-    is_void = answer == results.NONE and command.result.annotation in (NoneType, None, Any)
+    is_void = answer == results.NONE and command.result.annotation in (NoneType, None)
     return answer if is_void else _EARLIER_RESULT

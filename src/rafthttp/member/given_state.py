@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from io import BytesIO
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
@@ -25,7 +26,7 @@ from rafthttp.state.replica.forking import ForkingFSM
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.views.view import Views
+from rafthttp.state.views.view import view_class_of
 
 INITIAL_STATE_SIZE_BYTES_MAX: Final = 16 << 20
 """The initial state is kept in memory. It is empty if the state machine gets everything from the
@@ -71,11 +72,11 @@ class GivenState(NamedTuple):
         return cls(given, fsm, None, applies_once=False)
 
     def make_reader(self) -> Callable[[], Any]:
-        """Return what gives out the state. Only the library reads its own classes directly."""
+        """Return the function behind `node.state`. The library's own classes need no view."""
         state = self.state
         if self.typed is None or type(state).__module__.startswith("rafthttp."):
             return lambda: state
-        return Views(state).make
+        return partial(view_class_of(type(state)), state)
 
     def command_size_bytes_max(self, entry_size_bytes_max: int) -> int:
         """Return the size of the largest command that fits into a log entry."""

@@ -6,6 +6,7 @@ Running each method with many small arguments shows that its label is right.
 import enum
 import inspect
 import random
+from collections import defaultdict
 from contextlib import suppress
 from datetime import UTC, datetime
 from types import NoneType
@@ -14,7 +15,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from harness.state.labelled import games, shops, web
-from rafthttp import StateMachine
+from rafthttp import StateMachine, command, query
 from rafthttp.state.checks.start import find_mistakes
 
 MACHINES = [
@@ -93,3 +94,38 @@ def test_running_a_method_confirms_its_label(machine):
     }
     changing = [name for name, method in methods.items() if leaves_a_change(machine, method)]
     assert changing == [one for one in methods if one.startswith(CHANGING)]
+
+
+class Visits(StateMachine):
+    total: defaultdict[str, int]
+    by_page: dict[str, defaultdict[str, int]] = {"home": defaultdict(int)}  # noqa: RUF012
+
+    @command
+    def count(self, page: str, day: str) -> None:
+        self.by_page[page][day] += 1
+
+    @query
+    def of_a_field(self, day: str) -> int:
+        return self.total[day]
+
+    @query
+    def with_get(self, day: str) -> int:
+        return self.by_page["home"].get(day, 0)
+
+    @query
+    def after_a_test(self, day: str) -> int:
+        days = self.by_page["home"]
+        return days[day] if day in days else 0
+
+    @query
+    def within_a_field(self, day: str) -> int:
+        return self.by_page["home"][day]
+
+
+@pytest.mark.parametrize("name", ["of_a_field", "with_get", "after_a_test", "within_a_field"])
+def test_a_query_is_refused_if_its_read_leaves_a_key_behind(name):
+    state = Visits()
+    state._ask(name, lambda: getattr(state, name)("monday"))
+    leaves_a_key = bool(state.total or state.by_page["home"])
+    assert leaves_a_key == (name == "within_a_field")
+    assert (f"Visits.{name}() adds a missing" in "".join(find_mistakes(Visits))) == leaves_a_key

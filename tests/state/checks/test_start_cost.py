@@ -89,7 +89,8 @@ def count_steps(directory, name, helpers, values):
 @pytest.mark.parametrize(
     ("case", "size"),
     [
-        (many_commands, 80),
+        (many_commands, 20),
+        pytest.param(many_commands, 80, marks=pytest.mark.wide),
         (helpers_that_call_the_next_four_times, 5),
         (nested_factories, 5),
         pytest.param(nested_loops, 9, marks=pytest.mark.slow),

@@ -20,7 +20,7 @@ from rafthttp import Node, Outcome, StateChangedError, StateMachine, command, mi
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 from rafthttp.state.views import moment
-from rafthttp.state.views.view import Views
+from rafthttp.state.views.view import view_class_of
 
 pytestmark = pytest.mark.varying
 
@@ -384,11 +384,18 @@ async def test_a_copy_that_a_command_interrupts_is_made_again(monkeypatch):
         assert await asyncio.to_thread(lambda: node.state.bins) == {"north": 9, "south": 1}
 
 
-async def test_a_thread_sees_no_key_that_a_running_query_has_added():
+async def test_a_thread_sees_no_key_that_a_running_query_has_added(monkeypatch):
     async with open_shop() as node:
         sizes = []
         thread = threading.Thread(target=lambda: sizes.append(len(node.state.tags)))
-        HELPERS[:] = [thread.start, lambda: thread.join(0.02), lambda: node.state.count]
+        is_waiting, wait_for_call = threading.Event(), moment.Moment._wait_for_call
+
+        def tell_and_wait(self):
+            is_waiting.set()
+            wait_for_call(self)
+
+        monkeypatch.setattr(moment.Moment, "_wait_for_call", tell_and_wait)
+        HELPERS[:] = [thread.start, lambda: is_waiting.wait(5), lambda: node.state.count]
         try:
             await node.call(Shop.find_tags, "new")
         finally:
@@ -411,7 +418,7 @@ def test_a_second_use_after_a_migration_raises():
 
     members = Members(First)
     member = members.first.restarted(Second)
-    state = Views(member.state).make()
+    state = view_class_of(Second)(member.state)
     assert state.count == 0
     index = member.fsm.history.index
     assert not try_activation(member.fsm, TrialOrder(index=index, time_ns=1)).faults

@@ -126,7 +126,8 @@ class Visit(Effects):
         """Return the answer as of now, and log and report the error."""
         may_have_effects = self.are_possible
         if isinstance(error, StateChangedError) and self._method in _READING_METHODS:
-            may_have_effects = self.are_counted  # the command that came between is no stray of it
+            # Another caller has sent the command that came between, so only its own count.
+            may_have_effects = self.are_counted
         is_definite = error.outcome is Outcome.DEFINITE and not may_have_effects
         if isinstance(error, RequestReusedError):
             status = 422

@@ -63,8 +63,8 @@ def find_mistakes(machine: type[StateMachine]) -> list[str]:
         for check in (_check_query,) if method.is_query else (_check_sources, _check_order):
             try:
                 mistakes += check(machine, method, functions, budget)
-            except Exception:  # noqa: BLE001 - code that is not understood must not stop a start
-                _log.debug("cannot examine %s", method.label, exc_info=True)
+            except Exception as error:  # noqa: BLE001 - unusual code must not stop a start
+                _log.info("cannot examine %s: %r", method.label, error)
         steps += budget.steps
     return list(dict.fromkeys(mistakes))
 
@@ -100,7 +100,13 @@ def _check_order(
 def _check_query(
     machine: type[StateMachine], method: Method, functions: Functions, budget: Budget
 ) -> Iterator[str]:
-    for place in walk_method(machine, method, functions, budget).changes:
+    trail = walk_method(machine, method, functions, budget)
+    for place in trail.added_keys:
+        yield (
+            f"{place}: the query {method.label} adds a missing key to a defaultdict, in one process"
+            " only. Read it with get()"
+        )
+    for place in trail.changes:
         yield (
             f"{place}: the query {method.label} changes the state, in one process only. Change a"
             " copy, or make it a command"

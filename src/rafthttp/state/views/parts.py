@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple, NoReturn
 
+from rafthttp.interpreter.containers import CHANGING_METHODS
 from rafthttp.interpreter.next_use import ITEM, Use, find_next_use
 from rafthttp.state.values import library
 from rafthttp.state.views.copies import CONSTANT
@@ -20,11 +21,6 @@ _CONTAINERS: Final = (dict, list, tuple, deque, bytearray)
 _READING_METHODS: Final = frozenset(
     {"__bool__", "__contains__", "__getitem__", "__iter__", "__len__", "__missing__", "get"}
 )
-_CHANGING_METHODS: Final = frozenset({
-    *("append", "appendleft", "clear", "extend", "extendleft", "insert", "move_to_end", "pop"),
-    *("popitem", "popleft", "remove", "reverse", "rotate", "setdefault", "sort", "subtract"),
-    "update",
-})  # fmt: skip
 
 
 def refuse_write(*_: Any) -> NoReturn:
@@ -75,7 +71,7 @@ def _stand_in_or_copy(
         return _ObjectPart(source) if use is Use.ATTRIBUTE else source.copied().value
     if not isinstance(value, _CONTAINERS):
         return source.copied().value
-    return _ContainerPart(source if kind is dict or _reads_plainly(value) else source.copied())
+    return _ContainerPart(source if _reads_plainly(kind) else source.copied())
 
 
 class _Part:
@@ -111,7 +107,7 @@ class _ContainerPart(_Part):
         moment, container, _ = source = _source_of(self)
         if name == "get" and isinstance(container, dict):
             return partial(moment.look, _call_get, source)
-        if name in _CHANGING_METHODS and not isinstance(container, tuple):
+        if name in CHANGING_METHODS and not isinstance(container, tuple):
             refuse_write()
         return getattr(moment.look(source.own, container), name)
 
@@ -171,7 +167,8 @@ def _for_key(holder: _Source, key: Any) -> _Source:
     return holder if is_found_by_value else holder.copied()
 
 
-def _reads_plainly(container: Any) -> bool:
+@lru_cache(maxsize=256)
+def _reads_plainly(kind: Any) -> bool:
     """Return whether a read runs no method of the application, which might change the container."""
-    bases = type(container).__mro__[:-1]
+    bases = kind.__mro__[:-1]
     return all(library.row_of(base) or _READING_METHODS.isdisjoint(vars(base)) for base in bases)

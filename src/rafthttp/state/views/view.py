@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from types import MemberDescriptorType
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from rafthttp.interpreter.next_use import find_next_use
 from rafthttp.state.encoding.added_init import create
@@ -16,8 +16,6 @@ from rafthttp.state.views.copies import copy_of
 from rafthttp.state.views.moment import Moment
 from rafthttp.state.views.parts import hand_out_field, refuse_write
 
-_M = TypeVar("_M", bound=StateMachine)
-
 _SPECIAL_METHODS: Final = (
     *("__bool__", "__call__", "__contains__", "__format__", "__getitem__", "__iter__", "__len__"),
     *("__eq__", "__hash__", "__repr__", "__reversed__", "__str__"),
@@ -25,19 +23,11 @@ _SPECIAL_METHODS: Final = (
 """Python looks these up in the class of an object, without asking `__getattr__`."""
 
 
-class Views(Generic[_M]):
-    """Makes the views of a node's copy of the state."""
-
-    def __init__(self, machine: _M) -> None:
-        self._machine = machine
-        found = {name: getattr(type(machine), name, None) for name in _SPECIAL_METHODS}
-        methods = {name: one for name, one in found.items() if inspect.isfunction(one)}
-        self._class = type("StateView", (StateView,), {"__slots__": (), **methods})
-
-    def make(self) -> _M:
-        """Return a new view."""
-        view: _M = self._class(self._machine)
-        return view
+def view_class_of(machine: type[StateMachine]) -> type[StateView]:
+    """Return the class for views of a state machine, which has its special methods."""
+    found = {name: getattr(machine, name, None) for name in _SPECIAL_METHODS}
+    methods = {name: one for name, one in found.items() if inspect.isfunction(one)}
+    return type("StateView", (StateView,), {"__slots__": (), **methods})
 
 
 def is_in_command(machine: StateMachine) -> bool:

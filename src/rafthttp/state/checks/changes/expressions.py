@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import ast
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from types import ModuleType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
+from rafthttp.interpreter.containers import CHANGING_METHODS
 from rafthttp.state.checks.changes import forms
 from rafthttp.state.checks.changes.constants import decide, find_constant
 from rafthttp.state.checks.changes.parts import NEW, OTHER, OWN_COPY, SELF, TIMED, Part
@@ -20,10 +22,6 @@ _ONLY_OF_CONTAINERS: Final = frozenset(
     {"append", "appendleft", "clear", "discard", "extend", "pop", "popleft", "setdefault", "sort"}
 )
 """These change even an object of an unknown class. Its `add` might return a sum."""
-_CHANGING_METHODS: Final = _ONLY_OF_CONTAINERS | {
-    *("add", "difference_update", "extendleft", "insert", "intersection_update", "move_to_end"),
-    *("popitem", "remove", "reverse", "rotate", "subtract", "update"),
-}
 _ADDING_METHODS: Final = frozenset({"add", "append", "extend", "insert", "update"})
 _CHANGING_FUNCTIONS: Final = frozenset(
     {"heapify", "heappop", "heappush", "heappushpop", "heapreplace", "setattr", "shuffle"}
@@ -198,11 +196,18 @@ class Expressions:
             action = f"raise KeyError for {ast.unparse(node):.80}"
             is_unlikely = self._trail.has_versioned_check
             self._trail.failures.append(Failure(self.place_of(node), action, way, is_unlikely))
+        if must_exist and self._may_add_key(holder, key):
+            self._trail.added_keys.append(self.place_of(node))
         self._trail.use(key, is_check=True)
         if holder.is_argument:
             # `lines[sku]` may be any of the items that a loop has checked.
             return holder.item("*")
         return _item_at(holder, key, index)
+
+    def _may_add_key(self, holder: Part, key: Part) -> bool:
+        """Return whether a read may leave a key behind. A query removes those of a field."""
+        is_nested = holder.is_state and not holder.is_field
+        return is_nested and holder.kind is defaultdict and self._trail.is_unused(key)
 
     def _evaluate_choice(self, node: ast.BoolOp | ast.IfExp) -> Part:
         """Evaluate `and`, `or` or a conditional expression, whose later operands may not run."""
@@ -280,7 +285,7 @@ class Expressions:
         if issubclass(holder.kind, dict) and name in ("get", "pop", "setdefault") and node.args:
             return self._call_lookup(node, name, holder)
         arguments = self.use(_list_arguments(node))
-        changing = _CHANGING_METHODS if holder.is_container else _ONLY_OF_CONTAINERS
+        changing = CHANGING_METHODS if holder.is_container else _ONLY_OF_CONTAINERS
         if name in changing and (holder.is_container or holder.kind is object):
             self.note_change(node, holder)
             if name in _ADDING_METHODS:

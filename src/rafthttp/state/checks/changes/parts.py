@@ -38,6 +38,11 @@ class Part(NamedTuple):
         return self.path.startswith(f"{SELF}.") and not self.copied_layers
 
     @property
+    def is_field(self) -> bool:
+        """Whether it is a field of the state machine itself."""
+        return self.is_state and self.path.removeprefix(f"{SELF}.").isidentifier()
+
+    @property
     def is_argument(self) -> bool:
         """Whether the caller has passed it."""
         return self.path.partition(".")[0] not in ("", SELF)

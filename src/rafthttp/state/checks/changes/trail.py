@@ -65,6 +65,7 @@ class Trail:
     Attributes:
         way: to the present statement. It is None after a statement that leaves its block.
         changes: the place of each change.
+        added_keys: where a key of the caller's is read from a `defaultdict` within a field.
         failures: those that no handler has caught so far.
         used: the paths of the arguments that any test, lookup or call has used.
         checked_count: how many of those were first used by a test or a lookup.
@@ -79,6 +80,7 @@ class Trail:
         self.budget = budget
         self.way: Way | None = Way({}, None)
         self.changes: list[Place] = []
+        self.added_keys: list[Place] = []
         self.failures: list[Failure] = []
         self.used: set[str] = set()
         self.checked_count = 0

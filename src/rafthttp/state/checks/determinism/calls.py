@@ -10,6 +10,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from rafthttp.interpreter.containers import CHANGING_METHODS
 from rafthttp.state.checks.determinism.sources import owner_of
 from rafthttp.state.checks.determinism.values import (
     ANY,
@@ -19,24 +20,6 @@ from rafthttp.state.checks.determinism.values import (
     either,
 )
 
-_CHANGING_METHODS: Final = frozenset(
-    [
-        "add",
-        "append",
-        "appendleft",
-        "clear",
-        "discard",
-        "extend",
-        "insert",
-        "pop",
-        "popitem",
-        "popleft",
-        "remove",
-        "setdefault",
-        "sort",
-        "update",
-    ]
-)
 _CHANGING_FUNCTIONS: Final = (heapq.heappush, bisect.insort, bisect.insort_left)
 _SETTING_FUNCTIONS: Final = (setattr, object.__setattr__)
 _COPYING: Final = ("copy", "deepcopy", "evolve", "model_copy", "replace", "_replace")
@@ -115,7 +98,7 @@ class Writes:
 
 def call_method(holder: Value, name: str, call: Call, writes: Writes) -> Value:
     """Return the result of a method that is not the application's, such as that of a list."""
-    if name in _CHANGING_METHODS:
+    if name in CHANGING_METHODS:
         _change(holder, name, call, writes)
     if name in ("get", "pop", "setdefault"):
         found = _look_up(holder, call)

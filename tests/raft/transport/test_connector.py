@@ -93,7 +93,7 @@ def recorded_dials() -> Generator[tuple[Connector, Dials]]:
     def open_connection(*arguments: Any, **options: Any) -> Any:
         return dials.create_connection(*arguments, **options)
 
-    with mock.patch.object(module, "_open_connection", open_connection):
+    with mock.patch.object(module, "open_connection", open_connection):
         yield Connector(), dials
     assert asyncio.all_tasks() == before
 

@@ -80,7 +80,7 @@ class Connector:
             UnicodeError: `host` is not a valid name.
         """
         if _is_address(host):
-            return await _open_connection(factory, host, port, **options)
+            return await open_connection(factory, host, port, **options)
         last = None if _looks_up_anew.get() else self._reached.get(host)
         lookup = asyncio.wrap_future(self.look_up(host))
         earlier = [] if _looks_up_anew.get() else self._found.get(host, [])
@@ -96,7 +96,7 @@ class Connector:
                     random.shuffle(untried)
                 if untried:
                     tried.add(untried[0])
-                    attempt = _open_connection(factory, untried[0], port, **options)
+                    attempt = open_connection(factory, untried[0], port, **options)
                     attempts[start_task(attempt)] = untried[0]
                 waiting: set[asyncio.Future[Any]] = {*attempts}
                 if not lookup.done():
@@ -174,7 +174,7 @@ class Connector:
             lookup.set_result(addresses)
 
 
-async def _open_connection(
+async def open_connection(
     factory: Callable[[], _P], address: str, port: int, **options: Any
 ) -> tuple[asyncio.Transport, _P]:
     """Connect to an IP address. A child that is forked meanwhile does not keep the socket."""

@@ -118,6 +118,16 @@ class Stream(Protocol):
         ...
 
 
+@runtime_checkable
+class SocketStream(Protocol):
+    """A `Stream` over a socket. Other streams need not implement this."""
+
+    @property
+    def client(self) -> tuple[str, int] | None:
+        """IP address and port of the peer's end of the socket, or None for other sockets."""
+        ...
+
+
 class StreamLayer(Protocol):
     """Opens and accepts streams, as hashicorp/raft's `StreamLayer` does."""
 

@@ -53,6 +53,7 @@ CALLS: dict[str, Callable[[Raft], Awaitable[object]]] = {
     "add_voter": lambda raft: raft.add_voter(N9, AT),
     "apply": lambda raft: raft.apply(b"x"),
     "apply_log": lambda raft: raft.apply_log(b"x"),
+    "backup": lambda raft: raft.backup(BytesIO()),
     "barrier": lambda raft: raft.barrier(),
     "bootstrap_cluster": lambda raft: raft.bootstrap_cluster(ALONE),
     "confirm_read_index": lambda raft: raft.confirm_read_index(),

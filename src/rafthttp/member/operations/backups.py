@@ -11,7 +11,6 @@ import asyncio
 import logging
 import secrets
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import BinaryIO, Final, TypeVar
 
@@ -23,8 +22,8 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.copies.repair import Repairs, Wanted
 from rafthttp.member.operations.slow_answers import SlowAnswers
 from rafthttp.member.parts import NodeOfParts
+from rafthttp.raft.backup import take_or_find_snapshot
 from rafthttp.raft.errors import (
-    NothingNewToSnapshotError,
     Outcome,
     RaftError,
     RaftHttpError,
@@ -143,15 +142,12 @@ class Backups:
     async def _take_snapshot(self, store: SnapshotStore) -> SnapshotMeta:
         """Return a snapshot with everything that is applied now."""
         raft = self._node.raft
-        applied = raft.applied_index
-        with suppress(NothingNewToSnapshotError):
-            taking = outlast_silence(raft.snapshot)
-            return await self._wait_unless_stopped(taking, self._build_stop_error())
-        newest = next(iter(await asyncio.to_thread(store.list)), None)
-        if newest is None or newest.index < applied:
+        taking = self._wait_unless_stopped(outlast_silence(raft.snapshot), self._build_stop_error())
+        meta = await take_or_find_snapshot(taking, store, raft.applied_index)
+        if meta is None:
             text = f"{raft.id} has no usable snapshot: ask another member"
             raise SnapshotError(with_missing_leader(raft, text))
-        return newest
+        return meta
 
     def _build_stop_error(self) -> SnapshotError:
         return SnapshotError(

@@ -80,7 +80,7 @@ async def test_a_leader_that_removes_itself_needs_the_voter_that_is_left() -> No
     async with MemoryCluster(2) as cluster:
         leader = await ready_leader(cluster)
         cluster.disconnect(leader.id)
-        leaving = asyncio.create_task(leader.remove_server(leader.id))
+        leaving = asyncio.create_task(leader.remove_server(leader.id, force=True))
         await until(lambda: len(leader.get_configuration().configuration.voters) == 1)
         assert leader.state is State.LEADER
         with pytest.raises(NotLeaderError):

@@ -1,15 +1,12 @@
-"""What a leader finds out by dialling, before it removes a member on request."""
+"""What a leader finds out by dialling, before it readmits a member."""
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
 from typing import Protocol
 
 from rafthttp.raft.errors import ConfigurationChangeError, RemoteError, TransportError
-from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import NO_STATE
-from rafthttp.raft.types import Configuration, Server, ServerID
+from rafthttp.raft.types import Server, ServerID
 
 
 class _RemovingLeader(Protocol):
@@ -17,42 +14,6 @@ class _RemovingLeader(Protocol):
     def id(self) -> ServerID: ...
 
     async def identify(self, server: Server, *, timeout: float) -> ServerID: ...
-
-
-async def check_quorum_without(
-    leaving: Server, configuration: Configuration, raft: _RemovingLeader, timeout: float
-) -> None:
-    """Refuse to remove a voter that answers, if the other voters that answer are no quorum.
-
-    A configuration counts as soon as it is in the log (Raft §6). Without a quorum the leader could
-    neither commit the removal nor take it back.
-    """
-    voters = configuration.voters
-    if leaving not in voters or len(voters) == 1:  # `Raft` keeps the last voter
-        return
-    silent = {voter.id for voter in voters} - {raft.id}
-
-    async def dial(voter: Server) -> None:
-        with suppress(TransportError):
-            if await raft.identify(voter, timeout=timeout) == voter.id:
-                silent.remove(voter.id)
-
-    def has_quorum() -> bool:
-        return 2 * len(silent - {leaving.id}) < len(voters) - 1
-
-    dials = {start_task(dial(voter)) for voter in voters if voter.id in silent}
-    try:
-        pending = dials
-        while pending and not has_quorum():
-            _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in dials:
-            task.cancel()
-        await asyncio.gather(*dials, return_exceptions=True)
-    if not has_quorum() and leaving.id not in silent:
-        raise ConfigurationChangeError(
-            f"the cluster would lose its quorum. First start or remove {', '.join(sorted(silent))}"
-        )
 
 
 async def check_state_lost(raft: _RemovingLeader, server: Server, timeout: float) -> None:

@@ -11,7 +11,9 @@ another one was elected. So a quorum confirms the leadership before such a call 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeAlias
 
 from rafthttp.raft.calls import CallChecks
@@ -24,6 +26,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Configuration,
@@ -77,7 +80,7 @@ class Members:
             prev_index: as for `Raft.add_voter`.
             timeout: for the whole change.
             newcomer: the id of a server that has to answer at its new address first.
-            force: for `check`.
+            force: skip the check for a working majority. `check` gets it, too.
         """
         deadline = self._calls.begin(timeout)
         driver = self._driver
@@ -181,35 +184,70 @@ class Members:
     async def _wait_checked(
         self, change: Change, prev_index: Index, deadline: float | None, *, force: bool
     ) -> None:
-        """Wait until the configuration may change, and `check` has passed for the latest one."""
+        """Wait until the configuration may change, and the latest one has passed the checks."""
         core = self._driver.core
         checked = None
         while True:
             await self.wait_changeable(deadline)
             latest = (core.term, core.configuration_index)
             is_outdated = prev_index not in (0, core.configuration_index)
-            if self.check is None or checked == latest or is_outdated:
+            if checked == latest or is_outdated:
                 return
             changed = change(core.configuration)
             leaving = _leaving(core.configuration, changed)
             if leaving is None and len(changed.voters) == len(core.configuration.voters):
                 return
-            await self._calls.before(
-                self.check(leaving, force), deadline, "the copies were not compared in time"
-            )
+            if not force and len(changed.voters) < len(core.configuration.voters):
+                await self._check_majority(changed, deadline)
+            if self.check is not None:
+                await self._calls.before(
+                    self.check(leaving, force), deadline, "the copies were not compared in time"
+                )
             checked = latest
 
-    async def _check_answers(self, server: Server, deadline: float | None) -> None:
-        """Dial a server that is to get a vote.
+    async def _check_majority(self, changed: Configuration, deadline: float | None) -> None:
+        """Dial the voters that a change leaves, and refuse it unless a majority of them answers.
 
-        The dial gets half of the remaining time, so that an address that swallows packets leads to
-        a refusal and not to a timeout.
+        A configuration counts as soon as it is in the log (Raft §6). Without a quorum the leader
+        could neither commit the change nor take it back.
         """
-        timeout = (
-            _DIAL_SECONDS if deadline is None else max((deadline - self._calls.now()) / 2, 0.001)
-        )
+        timeout = self._seconds_to_dial(deadline)
+        silent = {voter.id for voter in changed.voters} - {self._id}
+
+        async def dial(voter: Server) -> None:
+            with suppress(TransportError):
+                if (await self._transport.identify(voter, timeout)).id == voter.id:
+                    silent.remove(voter.id)
+
+        def has_quorum() -> bool:
+            return len(changed.voters) - len(silent) >= changed.quorum_size
+
+        dials = [start_task(dial(voter)) for voter in changed.voters if voter.id in silent]
         try:
-            found = await self.identify(server, timeout)
+            pending = set(dials)
+            while pending and not has_quorum():
+                _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in dials:
+                task.cancel()
+            await asyncio.gather(*dials, return_exceptions=True)
+        if not has_quorum():
+            names = ", ".join(sorted(silent))
+            raise ConfigurationChangeError(
+                f"the cluster would lose its quorum. First start or remove {names}"
+            )
+
+    def _seconds_to_dial(self, deadline: float | None) -> float:
+        """Return half of the remaining time.
+
+        An address that swallows packets then leads to a refusal, and not to a timeout.
+        """
+        return _DIAL_SECONDS if deadline is None else max((deadline - self._calls.now()) / 2, 0.001)
+
+    async def _check_answers(self, server: Server, deadline: float | None) -> None:
+        """Dial a server that is to get a vote."""
+        try:
+            found = await self.identify(server, self._seconds_to_dial(deadline))
         except TransportError as error:
             voters = [voter.id for voter in self._driver.core.configuration.voters]
             if voters == [server.id] and server.address == self._transport.local_address:

@@ -24,7 +24,7 @@ from rafthttp import Config, Node, State, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member import agreement
 from rafthttp.member.membership import discovery
-from rafthttp.member.membership.autopilot import AutopilotConfig
+from rafthttp.member.membership.autopilot_config import AutopilotConfig
 
 _T = TypeVar("_T")
 

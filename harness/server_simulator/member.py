@@ -22,7 +22,7 @@ from harness.server_simulator.machine import Registers
 from harness.server_simulator.network import VirtualNetwork
 from rafthttp.http.descriptors.accepting import SocketAcceptor
 from rafthttp.http.servers.listener import Listener
-from rafthttp.member.membership.autopilot import AutopilotConfig
+from rafthttp.member.membership.autopilot_config import AutopilotConfig
 from rafthttp.node.node import Node
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (

@@ -3,7 +3,7 @@ from rafthttp.client.client import Client as Client
 from rafthttp.features.locks.holders import LockHolder as LockHolder
 from rafthttp.features.locks.lock import Lock as Lock
 from rafthttp.features.queues.cancelling import cancel_task as cancel_task
-from rafthttp.member.membership.autopilot import AutopilotConfig as AutopilotConfig
+from rafthttp.member.membership.autopilot_config import AutopilotConfig as AutopilotConfig
 from rafthttp.member.membership.form_cluster import form_cluster as form_cluster
 from rafthttp.member.membership.health import ClusterHealth as ClusterHealth
 from rafthttp.member.membership.health import ServerHealth as ServerHealth

@@ -42,6 +42,7 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
         health = wait_until(lambda: [one for one in map(health_of, HOSTS) if one])[0]
         assert {"healthy", "failure_tolerance"} <= health.keys()
         of_server = {"id", "healthy", "last_contact", "lag", "stable_for", "silent_for"}
+        of_server.add("unhealthy_for")
         assert of_server <= health["servers"][0].keys()
 
         terminal.servers[1].stop()

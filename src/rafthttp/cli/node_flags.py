@@ -43,6 +43,8 @@ _IN_APPLICATION: Final = {
         "write Node(autopilot=AutopilotConfig(dead_server_last_contact_threshold=...))"
     ),
     "--min-quorum": "write Node(autopilot=AutopilotConfig(min_quorum=...))",
+    "--voters": "write Node(autopilot=AutopilotConfig(voters=...))",
+    "--voter-replacement-time": "write Node(autopilot=AutopilotConfig(voter_replacement_time=...))",
     "--snapshot-threshold": "write Node(config=Config(snapshot_threshold=...))",
     "--snapshot-threshold-bytes": "write Node(config=Config(snapshot_threshold_bytes=...))",
     "--snapshot-interval": "write Node(config=Config(snapshot_interval=...))",
@@ -87,6 +89,11 @@ def _add_autopilot_flags(parser: Parser) -> None:
     parser.option("--dead-server-last-contact-threshold", "DURATION", text, seconds, default)
     text = "keep at least this many voters"
     parser.option("--min-quorum", "COUNT", text, number, _DEFAULT.min_quorum)
+    text = "let only this many members vote, such as 3 or 5; without it, all vote"
+    parser.option("--voters", "COUNT", text, number)
+    text = "with --voters, how long a voter must be unhealthy before another member takes its vote"
+    default = _DEFAULT.voter_replacement_time
+    parser.option("--voter-replacement-time", "DURATION", text, seconds, default)
 
 
 def _add_disk_flags(parser: Parser) -> None:

@@ -307,7 +307,7 @@ class NodeParts:
         keep_streams = partial(self.spare_streams.keep_to_distant, tasks)
         tasks.keep(_SPARES_TASK, keep_streams, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
-        self.autopilot.start(tasks)
+        self.autopilot.start(tasks, self.succession.rank_members)
         if self.features is not None:
             self.features.start(tasks, lambda: self.leader is not None, self.raft)
         if self.agreement is not None:
@@ -329,12 +329,14 @@ class NodeParts:
             self.handler.requests(),
             wait_stable=self.autopilot.wait_stable,
             check_sender=self._check_sender,
+            voters=self.autopilot.voters,
         )
 
     async def _check_sender(self, request: ChangeRequest, timeout: float) -> None:
         if request.address is not None and request.id != self.raft.id:
             await self.meetings.ask_before_join(timeout)
         await self.membership.check_sender(request, timeout)
+        await self.autopilot.prepare(request, timeout)
 
     async def _watch_web_server(self) -> None:
         address = self.layer.address

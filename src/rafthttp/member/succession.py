@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -58,6 +58,9 @@ _ASK_SECONDS: Final = 0.1
 
 _DISTANT_ASK_SECONDS: Final = 2.0
 """A leader waits this long for reports if it must know who leads last: such a member is distant."""
+
+_RANK_ASK_SECONDS: Final = 0.5
+"""Autopilot waits this long for reports. One that comes later counts at its next check."""
 
 _GUESS_PAUSE_SECONDS_MIN: Final = 60.0
 """If no voter can tell whether it would do better, all may have the fault. So that leadership does
@@ -148,6 +151,17 @@ class Succession:
         if len(heard) > 1:
             await self._monitor.ask(heard, ask_seconds)
             self._rank()
+
+    async def rank_members(self, members: Sequence[Server]) -> dict[ServerID, int]:
+        """Rank members as the next leader by new reports. One that sends none gets no rank."""
+        others = [member for member in members if member.id != self._raft.id]
+        await self._monitor.ask(others, _RANK_ASK_SECONDS)
+        contacts = self._contacts()
+        if contacts is None:
+            return {}
+        reports = self._monitor.reports_in_term()
+        ranks = rank_successors(self._judge(contacts), reports, self._monitor.find_leading_last())
+        return {member: rank for member, rank in ranks.items() if member in reports}
 
     def _count_calm_time(self) -> None:
         reporter = self._monitor.reporter

@@ -31,7 +31,8 @@ from rafthttp import (
     State,
     Suffrage,
 )
-from rafthttp.member.membership.autopilot import Autopilot, Promote, Remove, decide
+from rafthttp.member.membership.autopilot import Autopilot
+from rafthttp.member.membership.decisions import Decision, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
 from rafthttp.raft.errors import (
     PeerUnreachableError,
@@ -67,7 +68,7 @@ def server(number: int, kind: str) -> ServerHealth:
     )
 
 
-def first(config: AutopilotConfig, servers: list[ServerHealth]) -> Promote | Remove | None:
+def first(config: AutopilotConfig, servers: list[ServerHealth]) -> Decision | None:
     return next(iter(decide(config, servers)), None)
 
 

@@ -1,8 +1,9 @@
 """Autopilot: the changes of membership that a leader makes by itself (hashicorp/raft-autopilot).
 
-It gives joining servers their vote once they have been healthy for a while. It removes dead servers
-if that setting is on. And it reports the health of all members. It only uses the public methods of
-`Raft`, so an operator could make every one of its changes by hand.
+It gives joining servers their vote once they have been healthy for a while. Depending on the
+settings, it keeps a number of voters, and removes dead servers. And it reports the health of all
+members. It only uses the public methods of `Raft`, so an operator could make every one of its
+changes by hand. `decisions.py` has the rules.
 
 A joining server has the suffrage *staging* in the log, so the next leader goes on with it. Nothing
 else passes from one leader to the next: each begins to count health and silence again.
@@ -13,12 +14,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, fields
-from typing import Final, NamedTuple, SupportsFloat, cast
+from typing import Final, TypeAlias
 
+from rafthttp.http.membership import ChangeKind, ChangeRequest
 from rafthttp.http.outgoing.dial import is_certificate_outdated
+from rafthttp.member.membership.autopilot_config import AutopilotConfig
+from rafthttp.member.membership.decisions import (
+    Decision,
+    Demote,
+    Promote,
+    Remove,
+    decide,
+    is_stable,
+)
 from rafthttp.member.membership.health import (
     ClusterHealth,
     HealthCounter,
@@ -26,7 +36,6 @@ from rafthttp.member.membership.health import (
     ServerHealth,
 )
 from rafthttp.raft.errors import (
-    ConfigError,
     ConfigurationChangeError,
     NotLeaderError,
     Outcome,
@@ -38,13 +47,6 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import PeerProgress
-from rafthttp.raft.support.durations import (
-    Duration,
-    Seconds,
-    SecondsOrNone,
-    convert_fields,
-    seconds_of,
-)
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.types import (
     Configuration,
@@ -59,15 +61,6 @@ from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node.autopilot")
 
-_BOUNDS: Final[dict[str, tuple[float, float]]] = {
-    "server_stabilization_time": (0, 86400),
-    "last_contact_threshold": (0.005, 3600),
-    "max_trailing_logs": (1, 1 << 40),
-    "dead_server_last_contact_threshold": (0.1, 365 * 86400),
-    "min_quorum": (3, 1000),
-    "update_interval": (0.01, 60),
-}
-
 _CHANGE_SECONDS: Final = 10.0
 """A change is given up after this time, so that it cannot keep autopilot from making others."""
 
@@ -78,128 +71,8 @@ _OVERDUE_SECONDS: Final = 2.0
 """A healthy member has every entry that was committed this long ago. One whose disk hangs still
 replies to heartbeats, but is of no use for a quorum."""
 
-_VOTERS_LEFT_MIN: Final = 3
-"""With three healthy voters, a cluster survives the loss of one."""
-
-
-@dataclass(frozen=True, slots=True)
-class AutopilotConfig:
-    """Settings of autopilot, with HashiCorp's names.
-
-    Only the leader's settings apply, so give all nodes the same. Give a duration as a number of
-    seconds or a `timedelta`. Its attribute has the seconds.
-
-    Attributes:
-        server_stabilization_time: seconds for which a joining server must be healthy before it gets
-            its vote. With 0 it gets it as soon as it has caught up. HashiCorp's default is 10.
-        last_contact_threshold: seconds without an answer after which a server is not healthy. The
-            default None means twice the heartbeat timeout, which is at least ten heartbeats.
-        max_trailing_logs: how many entries a healthy server may be behind. This must be more than a
-            busy cluster has under way, or health would change with the load.
-        cleanup_dead_servers: whether to remove dead servers. A server that was removed while it was
-            away must join again.
-        dead_server_last_contact_threshold: seconds of silence after which a server is dead. Time
-            during which the leader has no quorum does not count.
-        min_quorum: no voter is removed if fewer than this many would be left.
-        update_interval: seconds between two checks.
-    """
-
-    server_stabilization_time: Seconds = Seconds(0.0)
-    last_contact_threshold: SecondsOrNone = cast("SecondsOrNone", None)
-    max_trailing_logs: int = 10_000
-    cleanup_dead_servers: bool = False
-    dead_server_last_contact_threshold: Seconds = Seconds(86400.0)
-    min_quorum: int = 3
-    update_interval: Seconds = Seconds(1.0)
-
-    def __post_init__(self) -> None:
-        convert_fields(self)
-
-    def contact_threshold(self, heartbeat_timeout: Duration) -> float:
-        """Return `last_contact_threshold`, or its default for a heartbeat timeout in seconds."""
-        return self.last_contact_threshold or 2 * seconds_of(heartbeat_timeout, "heartbeat_timeout")
-
-    def validate(self, heartbeat_timeout: Duration) -> None:
-        """Check every field, for servers with a given heartbeat timeout in seconds.
-
-        Raises:
-            ConfigError: a field is out of bounds; the message names both.
-        """
-        for field in fields(self):
-            value = getattr(self, field.name)
-            if field.name not in _BOUNDS or value is None:
-                continue
-            minimum, maximum = _BOUNDS[field.name]
-            if not isinstance(value, SupportsFloat) or not minimum <= float(value) <= maximum:
-                raise ConfigError(
-                    f"{field.name} is {value!r}; it must be from {minimum:g} to {maximum:g}"
-                )
-        threshold = self.contact_threshold(heartbeat_timeout)
-        if self.dead_server_last_contact_threshold <= threshold:
-            raise ConfigError(
-                "dead_server_last_contact_threshold is"
-                f" {self.dead_server_last_contact_threshold}; it must be above"
-                f" last_contact_threshold ({threshold:g})"
-            )
-
-
-class Promote(NamedTuple):
-    """The decision to give a server its vote."""
-
-    server: ServerHealth
-
-
-class Remove(NamedTuple):
-    """The decision to remove a dead server."""
-
-    server: ServerHealth
-
-
-def decide(config: AutopilotConfig, servers: Sequence[ServerHealth]) -> Sequence[Promote | Remove]:
-    """Return the changes to make, the most useful first.
-
-    The caller makes the first one that is possible, and then decides again. Promotions come first,
-    because a removal may depend on the additional voter.
-    """
-    joining = [server for server in servers if server.suffrage is Suffrage.STAGING]
-    decisions: list[Promote | Remove] = [
-        Promote(server) for server in joining if is_stable(config, server)
-    ]
-    if not config.cleanup_dead_servers:
-        return decisions
-    dead_after_seconds = config.dead_server_last_contact_threshold
-    dead = [
-        server
-        for server in servers
-        if not server.healthy and server.silent_for >= dead_after_seconds
-    ]
-    # Servers without a vote come first: the quorum does not need them.
-    dead.sort(key=lambda server: (server.suffrage is Suffrage.VOTER, -server.silent_for))
-    can_lose_voter = _can_lose_voter(config, servers)
-    decisions += [
-        Remove(server) for server in dead if server.suffrage is not Suffrage.VOTER or can_lose_voter
-    ]
-    return decisions
-
-
-def is_stable(config: AutopilotConfig, server: ServerHealth) -> bool:
-    """Return whether a server has been healthy for the stabilization time."""
-    return server.stable_for is not None and server.stable_for >= config.server_stabilization_time
-
-
-def _can_lose_voter(config: AutopilotConfig, servers: Sequence[ServerHealth]) -> bool:
-    """Return whether the cluster can do without one dead voter.
-
-    At least `min_quorum` voters must be left, most of them healthy, and the healthy ones alone must
-    survive the loss of one more. So a dead server of three is kept: if it comes back, three servers
-    are better than two.
-    """
-    voters = [server for server in servers if server.suffrage is Suffrage.VOTER]
-    healthy_count = sum(server.healthy for server in voters)
-    remaining = len(voters) - 1
-    return remaining >= config.min_quorum and healthy_count >= max(
-        _VOTERS_LEFT_MIN, remaining // 2 + 1
-    )
+RankMembers: TypeAlias = Callable[[Sequence[Server]], Awaitable[Mapping[ServerID, int]]]
+"""Asks these members how well they could lead, and returns the ranks of those that answer."""
 
 
 class Autopilot:
@@ -223,18 +96,29 @@ class Autopilot:
         self._healthy_index: Index = 0
         """A healthy member has the log up to this index."""
         self._promotion_indexes: dict[ServerID, Index] = {}
-        """A joining server gets its vote once it has the log up to its index."""
+        """A server gets its vote once it has the log up to its index."""
         self._answering: set[ServerID] = set()
         """Silent servers that answered when they were dialled. Each is logged once."""
         self._refusal_log_limit = LogLimit(REMINDER_SECONDS)
+        self._rank_members: RankMembers | None = None
+        self._leave_requests: set[ChangeRequest] = set()
+        """The requests to remove a member that are not answered yet."""
+        self._change_mutex = asyncio.Lock()
 
-    def start(self, tasks: BackgroundTasks) -> None:
+    @property
+    def voters(self) -> int | None:
+        """The setting `voters`."""
+        return None if self._config.voters is None else int(self._config.voters)
+
+    def start(self, tasks: BackgroundTasks, rank_members: RankMembers | None = None) -> None:
         """Manage the members until `tasks` is closed or the server is shut down.
 
-        Health is counted in a task of its own, because a change may have to wait.
+        Health is counted in a task of its own, because a change may have to wait. Without
+        `rank_members`, all members are equally good voters.
         """
+        self._rank_members = rank_members
         count = self._count_health
-        change = self._make_change
+        change = self._make_changes
         tasks.keep("checks the members' health", lambda: self._repeat(count), is_needed=False)
         tasks.keep("promotes and removes members", lambda: self._repeat(change), is_needed=False)
 
@@ -275,6 +159,22 @@ class Autopilot:
                 )
             await asyncio.sleep(min(self._config.update_interval, deadline - self._now()))
 
+    async def prepare(self, request: ChangeRequest, timeout: float) -> None:
+        """Before a voter is removed on request, let another member take its vote. Leader only.
+
+        If none has within `timeout` seconds, the removal goes on, and the vote is given later.
+        """
+        if self.voters is None or request.kind is not ChangeKind.LEAVE:
+            return
+        self._leave_requests.add(request)
+        request.add_done_callback(lambda: self._leave_requests.discard(request))
+        if not self._raft.get_configuration().configuration.has_vote(request.id):
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while await self._make_change(Promote):
+                    pass
+
     async def _repeat(self, step: Callable[[], Awaitable[None]]) -> None:
         while self._raft.state is not State.SHUTDOWN:
             if self._raft.state is State.LEADER:
@@ -290,36 +190,73 @@ class Autopilot:
             _, self._healthy_index = commits.popleft()
         self._counter_of_term().update(now, self._list_contacts())
 
-    async def _make_change(self) -> None:
-        """Make the first change that is possible now.
+    async def _make_changes(self) -> None:
+        """Make the next change. With `voters`, go on at once: a vote moves in two changes."""
+        while await self._make_change() and self.voters is not None:
+            pass
+
+    async def _make_change(self, kind: type[Decision] | None = None) -> bool:
+        """Make the first change that is possible now, of one kind or any. Return whether it did.
 
         Others may not be: a silent server may answer when it is dialled, and a healthy one may
         still be behind.
         """
-        decisions = decide(self._config, self._list_health())
-        joining = {decision.server.id for decision in decisions if isinstance(decision, Promote)}
-        self._promotion_indexes = {
-            joiner: goal for joiner, goal in self._promotion_indexes.items() if joiner in joining
-        }
-        for decision in decisions:
+        async with self._change_mutex:
+            ranks = await self._ask_for_ranks()
             latest = self._raft.get_configuration()
+            decisions = self._decide(ranks)
+            promoted = {one.server.id for one in decisions if isinstance(one, Promote)}
+            self._promotion_indexes = {
+                member: goal
+                for member, goal in self._promotion_indexes.items()
+                if member in promoted
+            }
             if self._raft.commit_index < latest.index:
-                return  # the last change is not committed yet
-            change = self._promote if isinstance(decision, Promote) else self._remove
-            try:
-                async with asyncio.timeout(_CHANGE_SECONDS):
-                    if await change(decision.server, latest.index):
-                        return
-            except NotLeaderError:
-                raise
-            except (RaftHttpError, TimeoutError) as error:
-                _log.info(
-                    "%s: autopilot could not %s %s, and will try again: %s",
-                    self._raft.id,
-                    "promote" if isinstance(decision, Promote) else "remove",
-                    decision.server.id,
-                    error or "timed out",
-                )
+                return False  # the last change is not committed yet
+            for decision in decisions:
+                if self._raft.get_configuration().index != latest.index:
+                    return False  # the decisions are outdated
+                if kind in (None, type(decision)) and await self._try(decision, latest.index):
+                    return True
+            return False
+
+    def _decide(self, ranks: Mapping[ServerID, int] | None = None) -> Sequence[Decision]:
+        leaving = {request.id for request in self._leave_requests}
+        return decide(self._config, self._list_health(), self._raft.id, ranks, leaving)
+
+    def _still_decides(self, kind: type[Decision], server: ServerHealth) -> bool:
+        return any(isinstance(one, kind) and one.server.id == server.id for one in self._decide())
+
+    async def _ask_for_ranks(self) -> Mapping[ServerID, int] | None:
+        """Rank the healthy members, but only if a vote is about to move."""
+        if self.voters is None or self._rank_members is None:
+            return None
+        if all(isinstance(decision, Remove) for decision in self._decide()):
+            return {}
+        healthy = [Server(one.id, one.address) for one in self._list_health() if one.healthy]
+        return await self._rank_members(healthy)
+
+    async def _try(self, decision: Decision, prev_index: Index) -> bool:
+        """Make one change, and return whether that was possible."""
+        verb, change = {
+            Promote: ("promote", self._promote),
+            Demote: ("demote", self._demote),
+            Remove: ("remove", self._remove),
+        }[type(decision)]
+        try:
+            async with asyncio.timeout(_CHANGE_SECONDS):
+                return await change(decision.server, prev_index)
+        except NotLeaderError:
+            raise
+        except (RaftHttpError, TimeoutError) as error:
+            _log.info(
+                "%s: autopilot could not %s %s, and will try again: %s",
+                self._raft.id,
+                verb,
+                decision.server.id,
+                error or "timed out",
+            )
+            return False
 
     async def _promote(self, server: ServerHealth, prev_index: Index) -> bool:
         """Give a server its vote, and return whether that was possible.
@@ -327,13 +264,46 @@ class Autopilot:
         It must have all entries that were committed when this was first tried.
         """
         goal = self._promotion_indexes.setdefault(server.id, self._raft.commit_index)
+        if server.suffrage is Suffrage.NONVOTER:  # or a worse one, which is quicker, would get it
+            await self._raft.wait_caught_up(server.id, timeout=_OVERDUE_SECONDS)
         progress = self._raft.peer_progress(server.id)
         if progress is None or progress.match_index < goal:
             return False
         await self._raft.add_voter(server.id, server.address, prev_index, timeout=_CHANGE_SECONDS)
-        del self._promotion_indexes[server.id]
+        self._promotion_indexes.pop(server.id, None)
         _log.info("%s: autopilot gave %s its vote", self._raft.id, server.id)
         return True
+
+    async def _demote(self, server: ServerHealth, prev_index: Index) -> bool:
+        """Make a server a nonvoter, and return whether that was possible.
+
+        A voter keeps its vote while copies differ, and its own may be the right one.
+        """
+        if not self._still_decides(Demote, server):
+            return False  # another voter has failed while an earlier change was tried
+        try:
+            await self._raft.demote_voter(server.id, prev_index, timeout=_CHANGE_SECONDS)
+        except ConfigurationChangeError as error:
+            if self._raft.get_configuration().index == prev_index:
+                self._log_refusal(server, f"autopilot does not demote {server.id}: {error}")
+            return False
+        self._refusal_log_limit.forget(server.id)
+        if server.unhealthy_for >= self._config.voter_replacement_time:
+            _log.warning(
+                "%s: autopilot took the vote from %s, which has not been healthy for %.0f s. It"
+                " stays a member: repair it, or remove it",
+                self._raft.id,
+                server.id,
+                server.unhealthy_for,
+            )
+        else:
+            text = "%s: autopilot made %s a member without a vote, to keep %d voters"
+            _log.info(text, self._raft.id, server.id, self.voters)
+        return True
+
+    def _log_refusal(self, server: ServerHealth, text: str) -> None:
+        if self._refusal_log_limit.allow(server.id, cause=text):
+            _log.warning("%s: %s", self._raft.id, text)
 
     async def _remove(self, server: ServerHealth, prev_index: Index) -> bool:
         """Remove a dead server, and return whether that was possible.
@@ -354,18 +324,12 @@ class Autopilot:
             return False
         self._answering.discard(server.id)
         await self._raft.verify_leader(timeout=_CHANGE_SECONDS)
-        decisions = decide(self._config, self._list_health())
-        if not any(
-            isinstance(decision, Remove) and decision.server.id == server.id
-            for decision in decisions
-        ):
+        if not self._still_decides(Remove, server):
             return False  # some server was heard meanwhile
         try:
             await self._raft.remove_server(server.id, prev_index, timeout=_CHANGE_SECONDS)
         except ConfigurationChangeError as error:
-            text = f"autopilot does not remove {server.id}: {error}"
-            if self._refusal_log_limit.allow(server.id, cause=text):
-                _log.warning("%s: %s", self._raft.id, text)
+            self._log_refusal(server, f"autopilot does not remove {server.id}: {error}")
             return False
         self._refusal_log_limit.forget(server.id)
         _log.warning(

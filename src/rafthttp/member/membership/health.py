@@ -1,6 +1,6 @@
 """The health of the members, as their leader sees it: contact, lag, and since when.
 
-This module gets all numbers and times from its caller. `autopilot` decides what follows from them.
+This module gets all numbers and times from its caller. `decisions` has what follows from them.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ class ServerHealth:
         lag: how many log entries it is behind.
         stable_for: seconds since it became healthy; None while it is not.
         silent_for: seconds without an answer, while a quorum did answer the leader.
+        unhealthy_for: seconds since it was last healthy, counted in the same way.
     """
 
     id: ServerID
@@ -35,6 +36,7 @@ class ServerHealth:
     lag: int
     stable_for: float | None
     silent_for: float
+    unhealthy_for: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,7 @@ class MemberContact(NamedTuple):
 class _MemberCounts:
     answered_at: float
     silent_seconds: float = 0.0
+    unhealthy_seconds: float = 0.0
     stable_since: float | None = None
 
 
@@ -120,9 +123,12 @@ class HealthCounter:
             else:
                 record.silent_seconds += elapsed
             if not self._is_healthy(now, member):
+                if record.stable_since is None:
+                    record.unhealthy_seconds += elapsed
                 record.stable_since = None
             elif record.stable_since is None:
                 record.stable_since = now
+                record.unhealthy_seconds = 0.0
         self._records = records
 
     def health(self, now: float, members: Sequence[MemberContact]) -> tuple[ServerHealth, ...]:
@@ -142,6 +148,7 @@ class HealthCounter:
             member.lag,
             None if stable_since is None or not is_healthy else max(0.0, now - stable_since),
             0.0 if member.answered_at > record.answered_at else record.silent_seconds,
+            0.0 if is_healthy else record.unhealthy_seconds,
         )
 
     def _is_healthy(self, now: float, member: MemberContact) -> bool:

@@ -53,6 +53,7 @@ def _describe_health(health: ClusterHealth | None) -> dict[str, Any] | None:
             "lag": server.lag,
             "stable_for": server.stable_for,
             "silent_for": server.silent_for,
+            "unhealthy_for": server.unhealthy_for,
         }
         for server in health.servers
     ]

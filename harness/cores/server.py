@@ -156,6 +156,8 @@ class Disk:
         """Do one write. If `entries` has fewer than it names, a crash interrupted it there."""
         if persist.hard_state is not None:
             self.hard_state = persist.hard_state
+        if persist.votes_from is not None:
+            self.votes_from = persist.votes_from
         if persist.reset_to is not None:
             self.base, self.entries = persist.reset_to, []
             self.received = persist.reset_to

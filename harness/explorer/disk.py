@@ -35,6 +35,8 @@ class Disk(NamedTuple):
         disk = self
         if persist.hard_state is not None:
             disk = disk._replace(hard_state=persist.hard_state)
+        if persist.votes_from is not None:
+            disk = disk._replace(votes_from=persist.votes_from)
         if persist.reset_to is not None:
             disk = disk._replace(base=persist.reset_to, entries=(), received=persist.reset_to)
         if persist.truncate_from is not None:

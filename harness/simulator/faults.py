@@ -47,6 +47,8 @@ class Faults:
             meanwhile (simulator of whole servers only).
         crash_rate: a process crashes; a random first part of its unsynced writes survives.
         wipe_rate: a process crashes and its disk is lost (S62). Only if the others are a quorum.
+        wiped_return: a wiped server starts again as a voter, without a readmission, as one of the
+            parts does by default (simulator of the core only).
         old_copy_rate: an older copy replaces a server's database. Its next start refuses, so the
             server is wiped (simulator of whole servers only).
         old_command_rate: the first server loses its disk and is started by its first command. This
@@ -106,6 +108,7 @@ class Faults:
     go_campaigns: bool = False
     old_copy_rate: float = 0.0
     old_command_rate: float = 0.0
+    wiped_return: bool = False
 
     @classmethod
     def swarm(cls, rng: random.Random) -> Faults:
@@ -142,6 +145,7 @@ class Faults:
         for name in ("old_copy_rate", "old_command_rate"):
             if aside.random() < _CHANCE:
                 chosen[name] = 0.3 * 5 ** aside.random()
+        flags["wiped_return"] = aside.random() < _CHANCE
 
     @property
     def call(self) -> str:

@@ -55,6 +55,10 @@ class Installer:
             return
         if server.defer(self._arrived, life, rpc, header, snapshot):
             return
+        if server.forgotten and not server.disk.votes_from.term and not core.disk_failed:
+            # As the runtime does, wait until the position from which the server votes is durable.
+            server.cluster.world.after(_RENAME_NS_MAX, self._arrived, life, rpc, header, snapshot)
+            return
         self._current = None
         now = server.local_ns()
         if snapshot is None:

@@ -15,7 +15,7 @@ from harness.simulator.process import Process
 from harness.simulator.scene import Scene
 from harness.simulator.world import Chance
 from rafthttp.raft.errors import LeadershipTransferError
-from rafthttp.raft.types import Configuration, ServerID, Suffrage
+from rafthttp.raft.types import Configuration, Server, ServerID, Suffrage
 
 
 @dataclass(eq=False, slots=True)
@@ -254,7 +254,7 @@ class Nemesis:
         on any server.
         """
         scene = self._scene
-        if scene.wiped() or scene.go:
+        if scene.is_mending() or scene.go:
             return None
         known = {i: scene.latest_configuration(p) for i, p in scene.processes.items()}
         newest = max(known.values(), key=lambda pair: pair[0])
@@ -267,7 +267,18 @@ class Nemesis:
             or any(known[v.id] != newest for v in voters)
         ):
             return None
+        if scene.faults.wiped_return and not self._may_return(server, voters):
+            return None
         return server
+
+    def _may_return(self, server: Process, voters: Iterable[Server]) -> bool:
+        """Return whether all other voters have more than the first entry, and may vote.
+
+        Otherwise the server cannot tell their election from a first one, which is a stated limit.
+        """
+        others = [self._scene.processes[v.id] for v in voters if v.id != server.id]
+        second = self._scene.checks.states.committed.get(2)
+        return second is not None and all(p.is_up_to_date and p.holds(2, second) for p in others)
 
     def _go_crash(self) -> str:
         up = [voter for voter in self._scene.go.values() if voter.up]
@@ -287,7 +298,7 @@ class Nemesis:
 
     def _change(self) -> str:
         leader = self._leader()
-        if leader is None or self._scene.wiped():
+        if leader is None or self._scene.is_mending():
             return ""
         core = leader.live
         if not core.can_change_configuration:

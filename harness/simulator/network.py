@@ -64,6 +64,11 @@ class Network:
         self.blocked.clear()
         self.clogged.clear()
 
+    @property
+    def last_number(self) -> int:
+        """The number of the message that was sent last."""
+        return self._numbers
+
     # -- requests
 
     def send(self, source: Process, frame: Frame, send: Send) -> None:
@@ -162,7 +167,7 @@ class Network:
             self._deliver_to_go(go, message, message.body)
             return
         target = scene.processes[message.target]
-        if target.core is None:
+        if target.core is None or message.number <= target.last_message_before_return:
             self._refused(message)
             return
         if isinstance(message.body, TimeoutNow) and self._is_outlived(message):

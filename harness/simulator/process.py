@@ -44,6 +44,8 @@ class _Network(Protocol):
     def ask(self, source: Process, target: ServerID, body: Request) -> None: ...
     def answer(self, server: Process, message: Message, reply: Reply) -> None: ...
     def close_links(self, server: Process) -> None: ...
+    @property
+    def last_number(self) -> int: ...
     def on_crash(self, died: ServerID) -> None: ...
 
 
@@ -71,6 +73,14 @@ class _Cluster(Protocol):
     @property
     def clients(self) -> _Clients: ...
     def readmit_wiped(self) -> None: ...
+    def return_wiped(self, server: Process) -> None: ...
+
+
+def _holds(disk: Disk, index: Index, entry: Entry) -> bool:
+    held = disk.get(index)
+    if held is not None:
+        return held.term == entry.term
+    return disk.snapshot is not None and disk.snapshot.last_index >= index
 
 
 class Process:
@@ -105,6 +115,10 @@ class Process:
         self.paused_until_ns = 0
         self.wiped: Disk | None = None
         """What the disk held when it was wiped, until no configuration counts this server."""
+        self.forgotten: Disk | None = None
+        """The same for a server that has returned without a readmission, until it is up to date."""
+        self.last_message_before_return = 0
+        """Messages up to this number were on connections of the process that had the old disk."""
         self._timer_ns = 0
 
     # -- what the invariants check
@@ -134,13 +148,19 @@ class Process:
         """Return whether its disk has that entry, or a snapshot that covers it.
 
         A wiped server counts with what it had. Until it is removed it does not serve, like one that
-        is down (S62).
+        is down (S62). If it returns instead, that holds until its log lets it vote.
         """
-        disk = self.disk if self.wiped is None else self.wiped
-        held = disk.get(index)
-        if held is not None:
-            return held.term == entry.term
-        return disk.snapshot is not None and disk.snapshot.last_index >= index
+        if self.forgotten is not None and _holds(self.forgotten, index, entry):
+            return True
+        return _holds(self.disk if self.wiped is None else self.wiped, index, entry)
+
+    @property
+    def is_up_to_date(self) -> bool:
+        """Whether its disk has a log with which it would vote after a restart."""
+        initial = self.disk.initial_state()
+        term = initial.term_runs[-1][1] if initial.term_runs else initial.snapshot_term
+        is_blank = not initial.last_index and not initial.votes_from.term
+        return not is_blank and LogPosition(term, initial.last_index) >= initial.votes_from
 
     def local_ns(self) -> int:
         """Return the time of its own clock."""
@@ -193,10 +213,19 @@ class Process:
         """Let a subclass act when a snapshot begins to replace the state."""
 
     def lose_disk(self) -> None:
-        """Lose the disk. The server starts anew once no configuration counts it (S62)."""
+        """Lose the disk. The server returns, or starts once no configuration counts it (S62)."""
         self.wiped = self.disk
         self.device.wipe()
-        self.cluster.readmit_wiped()
+        if self.cluster.faults.wiped_return:
+            self.cluster.return_wiped(self)
+        else:
+            self.cluster.readmit_wiped()
+
+    def return_empty(self) -> None:
+        """Start with an empty disk, although the configuration still counts this server."""
+        self.forgotten, self.wiped = self.wiped, None
+        self.last_message_before_return = self.cluster.network.last_number
+        self.start()
 
     def readmit(self, votes_from: LogPosition) -> None:
         """Let a server that lost its disk serve again."""
@@ -414,6 +443,8 @@ class Process:
         self.cluster.checks.on_hard_state(self.id, before, now)
 
     def _on_disk(self) -> None:
+        if self.forgotten is not None and self.is_up_to_date:
+            self.forgotten = None
         self.cluster.checks.durable.on_disk(self)
 
     def _on_written(self, writes: list[Write]) -> None:

@@ -22,6 +22,7 @@ from rafthttp.raft.types import (
     Server,
     ServerAddress,
     ServerID,
+    State,
     Suffrage,
 )
 
@@ -95,6 +96,26 @@ class Scene:
                     server.start()
                     server.readmit(LogPosition(core.term, core.commit_index))
         self.world.after(20 * MS, self.readmit_wiped)
+
+    def is_mending(self) -> bool:
+        """Return whether a server has lost its disk, and is neither removed nor up to date."""
+        return any(p.wiped or p.forgotten for p in self.processes.values())
+
+    def return_wiped(self, server: Process) -> None:
+        """Start a wiped server with its empty disk, as the voter that it was.
+
+        It waits while a server leads or campaigns in a term that this one and another have left.
+        The manual states that as a limit, which only a readmission avoids.
+        """
+        assert server.wiped is not None, "it has lost its disk"
+        known_term = max(p.disk.initial_state().hard_state.term for p in self.processes.values())
+        term = min(server.wiped.initial_state().hard_state.term, known_term)
+        cores = [p.core for p in self.processes.values() if p.core is not None]
+        if any(core.state is not State.FOLLOWER and core.term < term for core in cores):
+            self.world.after(MS, self.return_wiped, server)
+            return
+        self.world.seen["wiped_return"] += 1
+        server.return_empty()
 
     def _is_confirmed_leader(self, core: Consensus) -> bool:
         """Return whether a quorum follows this leader, and it has committed in its own term."""

@@ -113,6 +113,15 @@ async def test_joining_through_a_follower_and_leaving() -> None:
         assert {s.id for s in n2.members} == {"n2"}
 
 
+async def test_a_server_that_has_begun_a_cluster_is_refused_by_another() -> None:
+    async with running("n1") as (n1,), running("n2") as (n2,):
+        with pytest.raises(MembershipError, match=r"another cluster\. Stop it, move") as caught:
+            await n2.layer.join(n2.id, n1.address, 0.4)
+        assert caught.value.status == 403
+        assert [server.id for server in n1.members] == ["n1"]
+        await n2.layer.join(n2.id, n2.address, 10.0)  # its own cluster confirms it
+
+
 async def test_a_join_from_a_wrong_address_is_refused_and_changes_nothing(free_port: int) -> None:
     """A one-node cluster must not lose its quorum to an address that nobody answers at."""
     async with running("n1", "n2") as (n1, n2):

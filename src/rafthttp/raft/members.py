@@ -23,6 +23,7 @@ from rafthttp.raft.errors import (
     LeadershipTransferError,
     TransportError,
 )
+from rafthttp.raft.other_cluster import ClusterCheck
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.support.durations import Duration, seconds_of
@@ -62,6 +63,7 @@ class Members:
         self._reads = reads
         self._transport = transport
         self._id = driver.config.local_id
+        self.cluster_check = ClusterCheck(driver, transport)
         self.check: CheckChange | None = None
 
     async def change(
@@ -95,6 +97,8 @@ class Members:
                     if known is not None and known.address != server.address:
                         await self._check_moved(known, deadline)
                     await self._check_answers(server, deadline)
+                if server is not None and server.id != self._id:
+                    await self.cluster_check.ask(server, self._seconds_to_dial(deadline) / 2)
             await self._wait_for_snapshot(change, deadline)
             await self._wait_checked(change, prev_index, deadline, force=force)
             if prev_index and prev_index != core.configuration_index:

@@ -1,6 +1,7 @@
 """`Handler`, `Layer` and `Raft` in FastAPI: three processes, started as the guide prints it."""
 
 import re
+import shutil
 import signal
 import sys
 from pathlib import Path
@@ -158,3 +159,24 @@ def test_a_member_leaves_from_a_worker_process_of_its_server(terminal, server):
     ask(terminal, "POST", "8001/leave").raise_for_status()
     assert n1.wait(20) == 0
     wait_for_leader(terminal, 8002, ["n2"])
+
+
+@pytest.mark.wide
+def test_one_lost_disk_loses_no_write(terminal):
+    commands = start_commands()
+    n1, n2, n3 = map(terminal.start, commands)
+    bootstrap(terminal)
+    n2.wait_for("n2 has joined")
+    n3.wait_for("n3 has joined")
+    n3.stop(signal.SIGINT)
+    ask(terminal, "PUT", "8001/values/colour?value=red").raise_for_status()
+    n1.stop(signal.SIGKILL)
+    n2.stop(signal.SIGKILL)
+    shutil.rmtree(terminal.directory / "n2")
+
+    terminal.start(commands[2])
+    terminal.start(commands[1]).wait_for("n2 does not vote for n3")
+    terminal.start(commands[0])
+    for port in (8001, 8002, 8003):
+        wait_for_leader(terminal, port, ["n1", "n2", "n3"])
+    assert ask(terminal, "GET", "8002/values").json() == {"colour": "red"}

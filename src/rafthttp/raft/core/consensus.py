@@ -422,8 +422,18 @@ class Consensus:
 
     @property
     def readmitted_index(self) -> Index:
-        """What was committed when this server came without state (`readmit`), or 0."""
+        """What may have been committed when this server came without state, or 0."""
         return self._server.votes_from.index
+
+    @property
+    def may_vote(self) -> bool:
+        """Whether the log holds everything that this server may have forgotten."""
+        return self._server.may_vote()
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether this server began without state, and votes only in a cluster's first election."""
+        return self._server.is_blank
 
     def match_index(self, peer: ServerID) -> Index:
         """Last entry that the peer is known to hold durably; 0 if unknown. For a leader."""

@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from rafthttp.raft.core.messages import HardState, Persist, Seq
-from rafthttp.raft.types import Configuration, Index, ServerID, Term
+from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, Term
 
 
 class _Write:
@@ -49,6 +49,7 @@ class Durability:
         "_hard_seq",
         "_reset_to",
         "_truncate_from",
+        "_votes_from",
         "_writes",
         "durable_index",
         "durable_seq",
@@ -69,10 +70,16 @@ class Durability:
         self._hard_seq: Seq = 0
         self._truncate_from: Index | None = None
         self._reset_to: Index | None = None
+        self._votes_from: LogPosition | None = None
         self._writes: deque[_Write] = deque()
 
     def hard_state_changed(self) -> None:
         """Note that the term or the vote changed: the next write contains both (S2)."""
+        self._hard_dirty = True
+
+    def votes_from_changed(self, position: LogPosition) -> None:
+        """Write this position with the term and the vote, for which every reply waits."""
+        self._votes_from = position
         self._hard_dirty = True
 
     def truncate_from(self, index: Index) -> None:
@@ -148,8 +155,16 @@ class Durability:
         self._writes.append(write)
         self.submitted_index = last_index
         persist = Persist(
-            seq, hard, self._reset_to, self._truncate_from, first, last_index, configurations
+            seq,
+            hard,
+            self._reset_to,
+            self._truncate_from,
+            first,
+            last_index,
+            configurations,
+            self._votes_from,
         )
+        self._votes_from = None
         self._reset_to = self._truncate_from = None
         return persist
 

@@ -9,8 +9,8 @@ from enum import Enum
 from typing import Final
 
 from rafthttp.raft.core.messages import Seq, VoteRequest
-from rafthttp.raft.core.server import ServerState
-from rafthttp.raft.types import Index, ServerID, Term
+from rafthttp.raft.core.server import FIRST_ENTRY, ServerState
+from rafthttp.raft.types import Index, LogPosition, ServerID, Term
 
 # ADR 3: long enough for a proxy to reload and reopen the stream, short enough to save time.
 GRACE_NS: Final = 30_000_000
@@ -72,14 +72,16 @@ class Campaign:
     def ask(self, server: ServerState) -> None:
         """Put a request for every other voter into the `Ready`."""
         self.after = None
-        log = server.log
+        if self.phase is Phase.PRE_VOTE or not server.config.pre_vote:  # an attempt begins
+            server.hides_log = not server.hides_log
+        end = shown_log_end(server)
         server.out.votes.extend(
             VoteRequest(
                 voter,
                 self.phase is Phase.PRE_VOTE,
                 self.term,
-                log.last_index,
-                log.last_term,
+                end.index,
+                end.term,
                 self.transfer,
             )
             for voter in server.members.voters
@@ -158,6 +160,25 @@ def may_campaign(server: ServerState) -> bool:
         and not server.disk_is_late(server.config.election_timeout_ns)
         and server.installing is None
     )
+
+
+def shown_log_end(server: ServerState) -> LogPosition:
+    """Return the end of the log that a candidate shows to the voters.
+
+    That is the real end, with one exception:
+
+    1. An only voter adds a second one, and steps down or restarts before it has reached it.
+    2. It needs the vote of the new server, which is blank and votes only in a first election.
+
+    So until that change is committed, every other attempt shows the log as in a first election.
+    The blank server cannot have forgotten an entry that this one lacks, because each majority
+    includes this one. A voter that has a log refuses more often then, which is always safe.
+    """
+    members = server.members
+    was_alone = [voter.id for voter in members.committed.voters] == [server.local_id]
+    if server.hides_log and was_alone and len(members.voters) == 2:
+        return FIRST_ENTRY
+    return LogPosition(server.log.last_term, server.log.last_index)
 
 
 def is_outsider(

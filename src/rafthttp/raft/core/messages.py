@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-from rafthttp.raft.types import Configuration, Index, ServerID, Term
+from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, Term
 
 RpcId: TypeAlias = int
 """Identifies a request of another server. The caller numbers them from 1; each gets one reply."""
@@ -40,6 +40,7 @@ class Persist(Struct, frozen=True):
         last: the last entry to write; if it is less than `first`, there are none.
         configurations: the configurations to find at the next start, with their indexes; None if
             they did not change.
+        votes_from: what the log must reach before this server votes; None if it did not change.
     """
 
     seq: Seq
@@ -49,6 +50,7 @@ class Persist(Struct, frozen=True):
     first: Index
     last: Index
     configurations: Sequence[tuple[Index, Configuration]] | None
+    votes_from: LogPosition | None = None
 
 
 class Send(Struct, frozen=True):

@@ -74,6 +74,8 @@ class RequestHandlers:
             return None
         following.check_frame(server, term, prev_index, prev_term, terms)
         role.hear_leader(leader, term)
+        if terms or prev_index:  # a heartbeat shows nothing of the leader's log
+            server.note_leader_at(max(prev_index, leader_commit))
         if server.installing is not None and (terms or prev_index):
             # The snapshot that is about to replace the log might lack an entry acknowledged now.
             server.reply_append(rpc, success=False, last_log=last_log, upto=0)

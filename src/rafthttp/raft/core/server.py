@@ -6,6 +6,7 @@ Knows how to change the term, the log and the commit index consistently, but not
 from __future__ import annotations
 
 import random
+from typing import Final
 
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.core.membership import ConfigurationHistory
@@ -14,6 +15,9 @@ from rafthttp.raft.core.pauses import patience_ns
 from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.core.termruns import SizeWindow, TermRuns
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
+
+FIRST_ENTRY: Final = LogPosition(1, 1)
+"""Where a bootstrap puts the first configuration. A log ends there until the first election."""
 
 
 class ServerState:
@@ -30,6 +34,7 @@ class ServerState:
         "config",
         "disk",
         "handed_index",
+        "hides_log",
         "installing",
         "last_contact_ns",
         "leader",
@@ -97,6 +102,8 @@ class ServerState:
 
         The next campaign uses a higher term, because other voters may have voted in this one.
         """
+        self.hides_log = True
+        """Changes with each attempt to be elected; see `election.shown_log_end`."""
         self.out = Ready()
         self.unanswered_timeout_nows = 0
         """How many servers were asked to campaign and may still do so; no lease meanwhile."""
@@ -123,6 +130,10 @@ class ServerState:
         assert self.voted_for is None, "one vote per term"
         self.voted_for = candidate
         self.disk.hard_state_changed()
+        if self.is_blank:
+            # The cluster is new, so this server has forgotten nothing. Its vote may be needed
+            # again, if the first leader fails before it has sent an entry.
+            self._set_votes_from(FIRST_ENTRY)
 
     def truncate_from(self, index: Index) -> None:
         """Drop entry `index` and all after it, with the configurations among them (S52)."""
@@ -172,23 +183,52 @@ class ServerState:
         log = self.log
         return (last_term, last_index) >= (log.last_term, log.last_index)
 
+    @property
+    def is_blank(self) -> bool:
+        """Whether this server began with empty stores, and does not know what it may have lost.
+
+        It cannot tell whether it is new, or a voter that has lost its disk.
+        """
+        return not self.log.last_index and not self.votes_from.term
+
+    def note_leader_at(self, index: Index) -> None:
+        """Let a blank server learn what it may have forgotten, from the current leader's request.
+
+        `index` is where that request continues the log. A leader sends from behind the entries
+        that a server has acknowledged to it, so none of those lies above `index`. What earlier
+        leaders have committed lies below the first entry of this term. A log that reaches `index`
+        in this term, or has an entry of a later one, therefore holds both.
+
+        That is wrong if the sender was deposed, in a term that this server has forgotten. Only a
+        readmission rules that out.
+        """
+        if self.is_blank:
+            self._set_votes_from(LogPosition(self.term, index))
+
+    def _set_votes_from(self, position: LogPosition) -> None:
+        self.votes_from = position
+        self.disk.votes_from_changed(position)
+
     def may_vote(self) -> bool:
         """Return whether this log holds everything that the server may have forgotten (ADR 8).
 
         A server that lost its disk was removed by an entry at or before `votes_from`, which the
         leader of that term committed. A log that ends at `votes_from` or later, compared by term
         first, holds that entry (Raft §5.3, Figure 3). The tail of a deposed leader has a lower
-        term, however long it is.
+        term, however long it is. Without a readmission, `note_leader_at` sets `votes_from`.
         """
         log = self.log
-        return LogPosition(log.last_term, log.last_index) >= self.votes_from
+        return not self.is_blank and LogPosition(log.last_term, log.last_index) >= self.votes_from
 
     def may_vote_for(self, last_index: Index, last_term: Term) -> bool:
         """Return whether this server may vote at all for a candidate whose log ends there.
 
         The candidate's log or its own must reach `votes_from`. Its own log need not: otherwise it
         would wait forever if its vote is needed to elect the leader that could bring its log there.
+        A blank server votes only in the first election of a cluster.
         """
+        if self.is_blank:
+            return LogPosition(last_term, last_index) == FIRST_ENTRY
         return LogPosition(last_term, last_index) >= self.votes_from or self.may_vote()
 
     def disk_is_late(self, timeout_ns: int) -> bool:

@@ -82,6 +82,7 @@ class SnapshotEvents:
             server.reply_snapshot(rpc, success=False, upto=0)
             return False
         role.hear_leader(leader, term)
+        server.note_leader_at(last_index)
         if self._is_needed(last_index, last_term):
             return True
         # The log holds all of it, so the state machine stays as it is (S39).

@@ -48,9 +48,9 @@ CONFIGURATIONS: Final = b"Configurations"
 """Key of msgpack [[index, configuration], …], so that a start need not search the log for them."""
 
 VOTES_FROM: Final = b"VotesFrom"
-"""Key of msgpack [term, index]. A server that was readmitted without its state votes for others and
-campaigns only once its log has reached this position (`Raft.readmit`). The value is never deleted:
-a log that has reached the position is never behind it again."""
+"""Key of msgpack [term, index]. A server that began without state votes for others and campaigns
+only once its log has reached this position (`Raft.readmit`, `ServerState.note_leader_at`). The
+value is never deleted: a log that has reached the position is never behind it again."""
 
 COMMITTED: Final = b"Committed"
 """Key of msgpack [term, index] of a committed entry; all entries before it are committed as well.

@@ -24,6 +24,7 @@ from rafthttp.raft.runtime.log.stored_state import (
     CONFIGURATIONS,
     HARD_STATE,
     RECEIVED,
+    VOTES_FROM,
     encode_configurations,
     encode_hard_state,
     encode_position,
@@ -151,6 +152,8 @@ class LogWriteEncoder:
         values: dict[bytes, bytes | None] = {}
         if persist.hard_state is not None:
             values[HARD_STATE] = encode_hard_state(persist.hard_state)
+        if persist.votes_from is not None:
+            values[VOTES_FROM] = encode_position(persist.votes_from)
         if persist.configurations is not None:
             values[CONFIGURATIONS] = encode_configurations(tuple(persist.configurations))
         if persist.reset_to is not None:

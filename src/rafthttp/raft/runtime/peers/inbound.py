@@ -27,6 +27,7 @@ from rafthttp.raft.runtime.number_limits import check_numbers
 from rafthttp.raft.runtime.peers.log_conflict import LogConflict
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
 from rafthttp.raft.runtime.snapshots.new_members import NO_RESTORE, NO_STORE
+from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.transport.protocols import (
     DISK_FAILED,
     NO_STATE,
@@ -56,6 +57,9 @@ _log = logging.getLogger("rafthttp.raft")
 _REFUSED_MAX: Final = 64
 """How many refused servers are kept; a cluster has fewer members."""
 
+_BLANK_SECONDS: Final = 5.0
+"""A server without data warns once candidates have asked it for so long."""
+
 
 class Inbound:
     """Implements `RpcHandler`.
@@ -84,7 +88,10 @@ class Inbound:
         """The addresses of servers whose RPCs were refused: members of a cluster."""
         self.installer: Installer
         """Installs snapshots. Set by the driver."""
+        self.on_cluster_check: Callable[[RequestPreVoteRequest, InboundRpc], None] | None = None
+        """Answers a leader that is about to add this server (`raft/other_cluster.py`)."""
         self.log_conflict = LogConflict()
+        self._log_limit = LogLimit(REMINDER_SECONDS, patience=_BLANK_SECONDS)
         self._core = core
         self._cache = cache
         self._header = header
@@ -182,6 +189,7 @@ class Inbound:
         if self._refuses(request, rpc):
             return
         check_numbers(self._core, request.term, request.last_log_index, request.last_log_term)
+        self._warn_if_blank(request)
         self._core.requests.on_request_vote(
             self._accept(rpc),
             self._sender(request.header, request.candidate),
@@ -202,6 +210,10 @@ class Inbound:
         if self._refuses(request, rpc):
             return
         check_numbers(self._core, request.term, request.last_log_index, request.last_log_term)
+        if not request.term and request.last_log_index and self.on_cluster_check is not None:
+            self.on_cluster_check(request, rpc)
+            return
+        self._warn_if_blank(request)
         self._core.requests.on_request_pre_vote(
             self._accept(rpc, pre_vote=True),
             self._sender(request.header, ServerAddress("")),
@@ -211,6 +223,16 @@ class Inbound:
             self._now_ns(),
         )
         self._wake()
+
+    def _warn_if_blank(self, request: RequestVoteRequest | RequestPreVoteRequest) -> None:
+        if self._core.is_blank and request.last_log_index > 1 and self._log_limit.allow():
+            _log.warning(
+                "%s does not vote for %s: it has no data, and may have lost entries that the"
+                " candidate lacks. Start the other voters. If this server has never been a member,"
+                " Raft.readmit(LogPosition(1, 1)) lets it vote.",
+                self._header.id,
+                request.header.id,
+            )
 
     def on_timeout_now(self, request: TimeoutNowRequest, rpc: InboundRpc) -> None:
         """Pass a TimeoutNow to the core."""

@@ -197,6 +197,10 @@ class Installer:
         try:
             await worker.call(target.open)
             await write_chunks(job.body, target, job.progress, worker)
+            if not owner.core.may_vote:
+                # A start that found the snapshot without `votes_from` would let this server vote.
+                # The core has submitted that write with this request, and the disk keeps the order.
+                await owner.disk.call(lambda: None)
         except (Exception, asyncio.CancelledError) as error:
             self._give_up(job, worker, error)
             if isinstance(error, asyncio.CancelledError):

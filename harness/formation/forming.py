@@ -28,8 +28,6 @@ class Rule(Enum):
     """A first configuration is adopted only on the disk that it names."""
     HEAR_MEMBERS = auto()
     """A server that a member dials does not call itself empty. A partition breaks this rule."""
-    ALONE_ADDS_NOBODY = auto()
-    """A leader whose list is itself alone adds no server."""
 
 
 class Heard(Enum):
@@ -351,9 +349,6 @@ class Forming:
             elif has_disk:
                 yield f"{at} adopts it", self._with(world, {at: Server(number)})
             for quorum, leader in self._quorums(world, number, without=at):
-                alone = leader == 0 and not world.has_full_list
-                if alone and Rule.ALONE_ADDS_NOBODY not in self.without:
-                    continue
                 log = (*world.servers[leader].log, Entry(cluster.term + 1, is_command=False))
                 joined = cluster._replace(
                     members=cluster.members | {at}, committed=log, term=cluster.term + 1

@@ -215,8 +215,11 @@ async def has_another_list(site):
 async def is_refused(site):
     site.empty("n1", "n2")
     await site.start("n2", members=[site.address["n2"]])
+    await until(lambda: site.nodes["n2"].is_member, "n2 has data, so it starts without a list")
+    await site.stop("n2")
+    await site.start("n2", members=[])
     await site.start("n1")
-    yield "n2 was started as the only member", "start it again with the addresses of all members"
+    yield "n2 was started without a list", "start it again with the addresses of all members"
     await site.stop("n2")
     await site.start("n2")
 

@@ -130,16 +130,20 @@ async def test_a_cluster_grows_by_nodes_with_a_longer_list(hosts: Callable[[int]
 
 
 @pytest.mark.slow
-async def test_a_node_that_is_alone_in_its_list_adds_nobody(hosts: Callable[[int], Hosts]) -> None:
-    """Else two clusters could form: the others have another list."""
-    two = hosts(2)
-    async with two.node(1, members=1) as n1:
-        await until(lambda: is_whole([n1]), "a cluster of one")
-        async with two.node(2) as n2:
-            await until(lambda: "started as the only member" in (n2.join_error or ""), "refused")
-            assert len(n1.raft.get_configuration().configuration.servers) == 1
-    async with two.node(1) as n1, two.node(2) as n2:
-        await until(lambda: is_whole([n1, n2]), "with the longer list it is added")
+async def test_a_founder_adds_others_without_a_restart_and_keeps_them_with_its_first_list(
+    hosts: Callable[[int], Hosts], caplog: pytest.LogCaptureFixture
+) -> None:
+    three = hosts(3)
+    async with AsyncExitStack() as joiners:
+        async with three.node(1, members=1) as n1:
+            await until(lambda: is_whole([n1]), "a cluster of one")
+            n2 = await joiners.enter_async_context(three.node(2, members=2))
+            await until(lambda: is_whole([n1, n2]), "the second has joined")
+        async with three.node(1, members=1) as n1:
+            n3 = await joiners.enter_async_context(three.node(3))
+            await until(lambda: is_whole([n1, n2, n3]), "the third has joined")
+            assert n1.cluster_id == n2.cluster_id == n3.cluster_id
+            await until(lambda: "n1 has other members, but lists only itself" in caplog.text)
 
 
 @pytest.mark.slow

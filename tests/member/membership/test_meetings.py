@@ -205,10 +205,30 @@ async def test_a_member_that_stored_nothing_waits_for_one_that_still_has_no_addr
         await hosts.run_alone(1)
         await hosts.start(0, ())
         waiting = await hosts.start(1, [0, 1])
-        await until(lambda: "started as the only member" in (waiting.join_error or ""))
+        await until(lambda: "started without a list of members" in (waiting.join_error or ""))
         await hosts.stop(0)
         await hosts.start(0, [0, 1])
         await hosts.are_one_cluster(0, 1)
+        assert await hosts.orders(1) == ["tea"]
+
+
+async def test_a_founder_that_began_again_while_its_cluster_was_down_stops_for_it(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.start(0, [0])
+        await hosts.are_one_cluster(0)
+        await hosts.start(1, [0, 1])
+        await hosts.start(2, [0, 2])
+        await hosts.are_one_cluster(*ALL)
+        await hosts.nodes[0].call(Shop.place, "tea")
+        for host in ALL:
+            assert await hosts.orders(host) == ["tea"]
+        await hosts.stop(*ALL)
+        hosts.move_aside(0)
+        await hosts.start(0, [0])
+        await hosts.are_one_cluster(0)  # nobody runs who could object
+        await hosts.start(1, [0, 1])
+        await hosts.start(2, [0, 2])
+        assert "has several members, while this one ran alone" in await hosts.refusal(0)
         assert await hosts.orders(1) == ["tea"]
 
 

@@ -130,6 +130,7 @@ class Meetings:
         while True:
             must_learn = self._must_learn
             if self._has_cluster():
+                self._membership.warn_of_short_list()
                 is_wanted = (lambda _: True) if must_learn else self._is_silent
                 await self._ask(self._list_addresses(is_wanted))
                 self.stopped_rivals = sorted(self._stopped_in_round)

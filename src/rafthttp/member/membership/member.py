@@ -92,6 +92,7 @@ class Membership:
         has_state: A node without state may be a voter that lost its disk. It may have voted in the
             current term, and only its cluster can make sure that its forgotten votes no longer
             count (S62). So its server answers no member until the node has joined the cluster.
+        has_list: Whether the user has given it a list of members, if only of its own address.
         is_held: Whether this single member has stopped for another cluster in an earlier run, and
             must hear from that cluster's listed addresses before it serves again.
         silent_rivals: Those of these addresses that have not answered yet (`meetings.py`).
@@ -123,6 +124,8 @@ class Membership:
         """What to do, once this node has turned out to be a twin (`twins.py`)."""
         self._address = address
         self.members = members
+        self.has_list = bool(members)
+        self._has_warned_of_list = False
         self.notes = notes
         self.has_state = has_state
         self.is_restoring = is_restoring
@@ -322,14 +325,33 @@ class Membership:
     def join_refusal(self) -> str:
         """Why this node adds no others, if it does not.
 
-        Otherwise two clusters could form: the others may have another list.
+        A node without a list was never meant to be a cluster. Any program of its user may have its
+        secret, and one that joined by mistake would cost it its quorum by stopping.
         """
-        if self.members not in ((), (self._address,)):
+        if self.has_list:
             return ""
         return (
-            f"{self._id} was started as the only member: start it again with the addresses of all"
-            " members before others join"
+            f"{self._id} was started without a list of members: start it again with the addresses"
+            " of all members (RAFTHTTP_MEMBERS) before others join"
         )
+
+    def warn_of_short_list(self) -> None:
+        """Warn once if this member of several lists only itself.
+
+        After the loss of its disk, only the dials of the others keep it from forming a cluster.
+        """
+        assert self._raft is not None, "`start` comes first"
+        if self._has_warned_of_list or self.members != (self._address,):
+            return
+        latest = self._raft.get_configuration()
+        if len(latest.configuration.servers) > 1 and self.is_member(latest):
+            self._has_warned_of_list = True
+            _log.warning(
+                "%s has other members, but lists only itself. Add one of them to its list before"
+                " it ever starts without its data, or it begins a second cluster if none reaches"
+                " it in time",
+                self._id,
+            )
 
     @property
     def obstacle(self) -> Obstacle | None:

@@ -17,6 +17,7 @@ from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest, handle_change_requests
+from rafthttp.member.administration import Administration
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
@@ -118,6 +119,7 @@ class NodeParts:
     handler: Handler
     membership: Membership
     meetings: Meetings
+    administration: Administration
     autopilot: Autopilot
     leader_client: LeaderClient
     requests: MemberRequests

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from rafthttp.features.feature import Features
+from rafthttp.member.administration import Administration
 from rafthttp.member.forwarding.requests import BaseRequests
 from rafthttp.member.given_state import Withheld
 from rafthttp.member.membership.health import ClusterHealth
@@ -50,6 +51,10 @@ class Serving(Protocol):
     @property
     def requests(self) -> BaseRequests:
         """The part that brings commands and reads to the leader."""
+
+    @property
+    def administration(self) -> Administration:
+        """The part that removes members and takes backups."""
 
     @property
     def features(self) -> Features | None:

@@ -57,6 +57,7 @@ from rafthttp.raft.types import (
     LogPosition,
     Server,
     ServerAddress,
+    ServerID,
     State,
     id_and_address,
 )
@@ -685,16 +686,30 @@ class Membership:
             raise MembershipError(f"{self._id} belongs to no cluster yet", server_id=self._id)
         asked = await self._stop_joining()
         if not asked or not await end_join(layer, self._id, asked, timeout, raft.get_configuration):
-            leader = raft.leader_with_id()
-            servers = list(raft.get_configuration().configuration)
-            servers.sort(key=lambda server: leader is None or server.id != leader.id)
-            members = [
-                layer.address if server.id == self._id else self._transport.address_of(server)
-                for server in servers
-            ]
-            await layer.leave(self._id, members or [layer.address], timeout, force=force)
+            await layer.leave(self._id, self._list_leader_first(raft), timeout, force=force)
         await self.notes.leave(raft.get_configuration())
         self._removal.report()
+
+    async def remove(self, server_id: ServerID, timeout: float, *, force: bool) -> None:
+        """Ask the cluster to remove a member, which may be this node. Raises as `leave`."""
+        assert self._raft is not None, "`start` comes first"
+        if server_id == self._id:
+            await self.leave(timeout, force=force)
+        else:
+            members = self._list_leader_first(self._raft)
+            await self._layer.leave(server_id, members, timeout, force=force)
+
+    def _list_leader_first(self, raft: Raft) -> list[ServerAddress]:
+        """Return where to ask for a removal."""
+        own_address = self._layer.address
+        leader = raft.leader_with_id()
+        servers = list(raft.get_configuration().configuration)
+        servers.sort(key=lambda server: leader is None or server.id != leader.id)
+        members = [
+            own_address if server.id == self._id else self._transport.address_of(server)
+            for server in servers
+        ]
+        return members or [own_address]
 
     async def _stop_joining(self) -> Sequence[ServerAddress]:
         """Stop asking to be added, and return the members that were asked.

@@ -30,6 +30,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     SnapshotError,
 )
+from rafthttp.raft.offline.backup_file import BackupInfo
 from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.raft import with_missing_leader
 from rafthttp.raft.runtime.snapshots.repair import CapturedState
@@ -89,12 +90,10 @@ class Backups:
     async def answer(self, request: ForwardRequest) -> ForwardResponse:
         """Answer `backup.read`, and the `snapshot` or `backup` inside a `snapshot.wait`."""
         node = self._node
-        store = self._store
         try:
-            if store is None:
-                raise SnapshotError(f"{node.id} has no snapshot store")
+            store = self._require_store()
             if request.op == "backup.read":
-                return ForwardResponse(200, await self._read_piece(request.body.decode("latin-1")))
+                return ForwardResponse(200, await self.read_piece(request.body.decode("latin-1")))
             _log.info("%s: asked for a %s by %s", node.id, request.op, request.sender)
             if request.op == "backup":
                 return await self._begin_backup(store, stale=request.body == b"stale")
@@ -102,6 +101,19 @@ class Backups:
             return ForwardResponse(200, msgspec.json.encode((node.id, meta.index, meta.size)))
         except (RaftHttpError, OSError) as error:
             return ForwardResponse(500, str(error).encode())
+
+    async def open(self, *, stale: bool) -> tuple[str, BackupInfo]:
+        """Begin a backup for this node itself. Return its key for `read_piece`, and what it has."""
+        store = self._require_store()
+        if not stale:
+            with tracing.untraced():
+                await self._node.linearizable()
+        return await self._open_snapshot(store)
+
+    def _require_store(self) -> SnapshotStore:
+        if self._store is None:
+            raise SnapshotError(f"{self._node.id} has no snapshot store")
+        return self._store
 
     async def _answer_slow(self, request: ForwardRequest) -> ForwardResponse:
         if request.op != ERASE:
@@ -120,7 +132,8 @@ class Backups:
             copy = await self._wait_unless_stopped(repairs.serve(wanted), self._build_stop_error())
         except (RaftHttpError, msgspec.MsgspecError) as error:
             return ForwardResponse(503, str(error).encode())
-        return self._offer_backup(copy.meta, copy, self._node.cluster_id)
+        offer = self._offer_backup(copy.meta, copy, self._node.cluster_id)
+        return ForwardResponse(200, msgspec.json.encode(offer))
 
     async def answer_repair(
         self, repairs: Repairs, tasks: BackgroundTasks, request: ForwardRequest
@@ -178,6 +191,9 @@ class Backups:
                 if isinstance(error.__cause__ or error, ShutdownError):  # as for a withheld copy
                     raise  # the administrator would take a 503 for a lost quorum
                 return ForwardResponse(503, str(error).encode())
+        return ForwardResponse(200, msgspec.json.encode(await self._open_snapshot(store)))
+
+    async def _open_snapshot(self, store: SnapshotStore) -> tuple[str, BackupInfo]:
         cluster_id = self._node.cluster_id
         meta = await self._take_snapshot(store)
         thread = Worker("rafthttp-backup")
@@ -189,15 +205,16 @@ class Backups:
 
     def _offer_backup(
         self, meta: SnapshotMeta, file: BinaryIO | CapturedState, cluster_id: str | None
-    ) -> ForwardResponse:
-        """Keep a snapshot open, and answer with its description and the key for reading it."""
+    ) -> tuple[str, BackupInfo]:
+        """Keep a snapshot open, and return the key for reading it, and its description."""
         if len(self._open_backups) >= _OPEN_MAX:
             self._close_backup(next(iter(self._open_backups)))  # the least recently read
         key = secrets.token_hex(_KEY_BYTES)
         self._keep_or_close(key, file, meta.size)
-        return ForwardResponse(200, msgspec.json.encode((key, describe(meta, cluster_id))))
+        return key, describe(meta, cluster_id)
 
-    async def _read_piece(self, key: str) -> bytes:
+    async def read_piece(self, key: str) -> bytes:
+        """Return the next piece of an open snapshot, and close that after the last one."""
         backup = self._open_backups.pop(key, None)  # nothing closes it while a thread reads
         if backup is None:
             raise SnapshotError("this member has restarted, or has given the backup up: try again")

@@ -98,6 +98,15 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object
     questions.FORCED_LEAVE: lambda parts, question: parts.leave(
         question.seconds or 0.0, force=True
     ),
+    questions.REMOVE: lambda parts, question: parts.administration.remove(
+        question.subject, question.seconds or 0.0, force=question.force
+    ),
+    questions.BACKUP: lambda parts, question: parts.administration.open_backup(
+        question.seconds or 0.0, stale=question.stale
+    ),
+    questions.BACKUP_PIECE: lambda parts, question: parts.administration.read_backup(
+        question.subject, question.seconds or 0.0
+    ),
     questions.TRANSFER: lambda parts, question: parts.transfer_leadership(
         question.to, question.seconds
     ),

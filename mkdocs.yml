@@ -74,6 +74,7 @@ nav:
       - how-to/building/take-a-lock.md
       - how-to/building/use-a-client.md
       - how-to/building/write-a-daemon.md
+      - how-to/building/build-a-fleet.md
       - how-to/building/choose-background-work.md
       - how-to/building/run-a-job.md
       - how-to/building/run-a-task.md

@@ -35,7 +35,7 @@ _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
 _SERVER: Final = re.compile(
     r"(\w+=\S+\s+)*"
-    r"(uvicorn|gunicorn|daphne|celery -A \w+ (worker|beat)|python daemon.py|make run"
+    r"(uvicorn|gunicorn|daphne|celery -A \w+ (worker|beat)|python (daemon|fleet).py|make run"
     r"|python manage.py (runserver|rafthttp_worker)|rafthttp (serve|dev|cluster|member|worker))\b"
 )
 # These change the shell itself, so they are repeated before every later command.

@@ -25,6 +25,7 @@ from rafthttp import (
 )
 from rafthttp.http import Administrator, dial_tcp
 from rafthttp.member.membership import discovery, meetings, member
+from rafthttp.member.standalone import StandaloneSetup
 from rafthttp.raft import FileSnapshotStore, SqliteStore, restore_backup
 from rafthttp.raft.errors import DataDirectoryError
 
@@ -210,6 +211,20 @@ async def test_a_member_that_stored_nothing_waits_for_one_that_still_has_no_addr
         await hosts.start(0, [0, 1])
         await hosts.are_one_cluster(0, 1)
         assert await hosts.orders(1) == ["tea"]
+
+
+async def test_a_member_of_the_command_without_a_list_adds_nobody(tmp_path):
+    """It lists itself, but only so that it is ready."""
+    async with hosts_in(tmp_path) as hosts:
+        alone = hosts.node(0, ())
+        setup = StandaloneSetup()
+        setup.is_command = True
+        alone.process.runner.member_setup = setup
+        listener = socket.create_server(("127.0.0.1", int(hosts.addresses[0].split(":")[1])))
+        async with served(alone.mount(Starlette()), listener):
+            stranger = await hosts.start(1, [0, 1])
+            await until(lambda: "started without a list" in (stranger.join_error or ""))
+            assert len(alone.raft.get_configuration().configuration.servers) == 1
 
 
 async def test_a_founder_that_began_again_while_its_cluster_was_down_stops_for_it(tmp_path):

@@ -158,6 +158,8 @@ async def test_a_node_lets_the_event_loop_run_before_it_refuses() -> None:
         node.read,
         node.read_index,
         node.leave,
+        lambda: node.remove("n2"),
+        lambda: node.backup("backup.tar.gz"),
         node.leadership_transfer,
         lambda: Node().enqueue("task"),
         lambda: Node().cancel_task("task", key=1),

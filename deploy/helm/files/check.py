@@ -118,8 +118,8 @@ def _check_growing(
     alone = [pod.name for pod in pods.values() if pod.runs_member and pod.is_alone]
     if alone and not values.allows_downtime:
         return (
-            f"{change} without a stop: {alone[0]} was started as the only member, and adds others"
-            " only after a restart. The cluster does not serve during that restart."
+            f"{change} without a stop: {alone[0]} was started as the only member, and gets the new"
+            " list only by a restart. The cluster does not serve during that restart."
             " Repeat this command with --set allowDowntime=true."
         )
     return None

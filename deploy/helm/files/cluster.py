@@ -84,7 +84,7 @@ class Pod:
         is_running: Whether the member's container runs.
         is_started: Whether that container has also passed its startup probe.
         has_member: Whether it runs a member, and not the idle command of a maintenance.
-        is_alone: Whether the member lists only itself. It then adds no others.
+        is_alone: Whether the member lists only itself.
         has_tls: Whether it was made with `tlsSecret`.
         obstacle: Kubernetes gives this reason why the pod does not run, if any.
     """

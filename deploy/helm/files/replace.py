@@ -73,7 +73,7 @@ class Replacement:
 
     def _replace_next(self, pods: dict[str, Pod], outdated: list[Pod]) -> str:
         if self._values.allows_downtime:
-            # New members wait for this restart, so it cannot wait for them.
+            # A member of 0.12 adds no others before this restart, so it cannot wait for them.
             alone = [pod for pod in outdated if pod.is_alone or self._values.members == 1]
             if alone:
                 return self._delete(alone)

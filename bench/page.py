@@ -27,7 +27,7 @@ _CALL_HEADS: Final = ("one call at a time, ms", "on the leader", "on a follower"
 _SINGLE_CLIENT_HEADS: Final = ("one client, ms a call", "plain Python", "the other system")
 _HEADLINE_FIGURES: Final = (
     *("one_member", "container_reads", "queues", "idle", "idle_day", "failover"),
-    *("member_kill", "lease_faults", "large_state", "expiry", "aged_costs"),
+    *("vanished_host", "member_kill", "lease_faults", "large_state", "expiry", "aged_costs"),
 )
 """`docs/performance.md` has the tables of these figures, in this order."""
 _COLORS: Final = ("#4477aa", "#ee9944")

@@ -119,7 +119,9 @@ class Writer:
         return int(lines[0].split()[1])
 
 
-async def outage_seconds(cluster: Members, leader: int, harm: Harm) -> float:
+async def outage_seconds(
+    cluster: Members, leader: int, harm: Harm, after_signal: Callable[[], object] = lambda: None
+) -> float:
     """Stop the leader; return the seconds until a write that was sent later is acknowledged.
 
     Raises:
@@ -145,6 +147,7 @@ async def outage_seconds(cluster: Members, leader: int, harm: Harm) -> float:
         began = time.perf_counter()
         cluster.signal(leader, harm.signal)
         harmed = time.perf_counter()
+        after_signal()
         return await asyncio.wait_for(first, LIMIT_SECONDS) - began
     finally:
         for task in tasks:

@@ -13,6 +13,8 @@ missing=""
 command -v etcd >/dev/null || missing="etcd-server"
 command -v redis-server >/dev/null || [ -x build/redis/bin/redis-server ] || missing="$missing redis-server"
 command -v wrk >/dev/null || missing="$missing wrk"
+command -v nft >/dev/null || missing="$missing nftables"
+command -v ip >/dev/null || missing="$missing iproute2"
 # These packages start services, which the benchmark does not use.
 new_services=""
 if ! [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]; then

@@ -51,6 +51,10 @@ class Service(Protocol):
         """Return the command that starts a member, the first time or again."""
         ...
 
+    def list_ports(self, number: int) -> list[int]:
+        """Return all ports on which a member listens."""
+        ...
+
     def progress(self, number: int) -> Progress:
         """Return the state of a member.
 
@@ -185,6 +189,10 @@ class Serve:
             *("--secret-file", str(self._directory / "secret")),
         ]
 
+    def list_ports(self, number: int) -> list[int]:
+        """See `Service`."""
+        return [self.ports[number]]
+
     def progress(self, number: int) -> Progress:
         """See `Service`."""
         status = _call("GET", self.ports[number], "/status")
@@ -222,6 +230,10 @@ class Go:
         if number == 0:
             return [*command, "-bootstrap"]
         return [*command, "-join", f"127.0.0.1:{self.ports[0]}"]
+
+    def list_ports(self, number: int) -> list[int]:
+        """See `Service`."""
+        return [self.ports[number]]
 
     def progress(self, number: int) -> Progress:
         """See `Service`."""
@@ -262,6 +274,10 @@ class Etcd:
         command += ["--listen-client-urls", client, "--advertise-client-urls", client]
         command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
         return [*command, "--initial-cluster", ",".join(members)]
+
+    def list_ports(self, number: int) -> list[int]:
+        """See `Service`."""
+        return [self.ports[number], self._peers[number]]
 
     def progress(self, number: int) -> Progress:
         """See `Service`."""

@@ -77,6 +77,7 @@ class CallConnection:
         is_cut: whether it has failed, as opposed to being left by its caller.
         idle_since: the monotonic time at which its last call ended.
         expires_at: the monotonic time after which it begins no call.
+        wait: the monotonic time at which its call began, and that call's limit. `Pool` clears it.
     """
 
     def __init__(
@@ -98,6 +99,8 @@ class CallConnection:
         self.is_cut = False
         self.idle_since = 0.0
         self.expires_at = math.inf
+        self.wait: tuple[float, AttemptLimit] | None = None
+        self._why_ended = _ENDED
         keep_from_children(self)
 
     def __del__(self) -> None:
@@ -112,8 +115,9 @@ class CallConnection:
         self.is_usable = False
         self._socket.close()
 
-    def interrupt(self) -> None:
-        """End the call that another thread makes on it."""
+    def interrupt(self, reason: str) -> None:
+        """End the call that another thread makes on it. Its error has this text."""
+        self._why_ended = reason
         with suppress(OSError):
             self._socket.shutdown(_socket.SHUT_RDWR)
 
@@ -176,6 +180,7 @@ class CallConnection:
     def _begin_call(self, data: bytes, seconds: float, limit: AttemptLimit) -> float:
         """Take a call to send, and return how long to wait at first."""
         self.is_usable = False
+        self.wait = (time.monotonic(), limit)
         self._rest = data
         self._outcome = Outcome.DEFINITE
         first_seconds = limit.start(seconds, len(data))
@@ -210,14 +215,14 @@ class CallConnection:
         except OSError as error:
             if error.errno is None:  # a signal handler has raised it, as a TimeoutError
                 raise
-            raise self._note_cut(_ENDED) from error
+            raise self._note_cut(self._why_ended) from error
         return True
 
     def _receive(self) -> bytes:
         """Return the bytes of the stream that have arrived, which may be none."""
         try:
             if not (data := self._socket.recv(_PIECE_SIZE_BYTES)):
-                raise self._note_cut(_ENDED) from ConnectionResetError()
+                raise self._note_cut(self._why_ended) from ConnectionResetError()
             if self._tls is not None:
                 data = self._tls.decrypt(data)
             if self._framing is not None:
@@ -225,7 +230,7 @@ class CallConnection:
                 if self._framing.ended:
                     self.expires_at = 0.0
                     if not data:
-                        raise self._note_cut(_ENDED)
+                        raise self._note_cut(self._why_ended)
                 elif pong:
                     if not self._rest:  # the end of the call may leave without the pong
                         self._outcome = Outcome.UNKNOWN
@@ -236,7 +241,7 @@ class CallConnection:
         except OSError as error:
             if error.errno is None:
                 raise
-            raise self._note_cut(_ENDED) from error
+            raise self._note_cut(self._why_ended) from error
         return data
 
     def _read_answer(self, limit: AttemptLimit) -> Frame | None:

@@ -70,6 +70,15 @@ class Contacts:
         self._known.add(chosen)
         return chosen
 
+    async def any_answers(self, addresses: Iterable[ServerAddress], seconds: float) -> bool:
+        """Greet these members, and return whether one of them answers within `seconds`."""
+        pending = {self._start_greeting(address, seconds) for address in addresses}
+        while pending:
+            done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            if any(greeting.result() is None for greeting in done):
+                return True
+        return False
+
     async def _await_first_answer(
         self,
         first: ServerAddress,

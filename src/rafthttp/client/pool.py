@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 from weakref import WeakSet
@@ -42,11 +43,15 @@ class Pool:
     Attributes:
         refused_at: the monotonic time at which the member last refused a call on a stream.
         keeps_one: whether the last connection stays open, however long it is idle.
+        answered_at: the monotonic time at which a call last got its answer.
+        on_add: is called for each new connection.
     """
 
     def __init__(self, tasks: BackgroundTasks) -> None:
         self.refused_at = float("-inf")
         self.keeps_one = False
+        self.answered_at = float("-inf")
+        self.on_add: Callable[[], object] = lambda: None
         self._tasks = tasks
         self._generation = generation()
         self._idle: list[CallConnection] = []
@@ -70,6 +75,12 @@ class Pool:
             self._open.add(connection)
         if self._sweeper is None or self._sweeper.done():
             self._sweeper = self._tasks.start("closes idle connections", self._sweep())
+        self.on_add()
+
+    def list_waits(self) -> list[tuple[float, AttemptLimit]]:
+        """Return when each call under way began, and its limit."""
+        with self._mutex:
+            return [wait for connection in self._open if (wait := connection.wait) is not None]
 
     def take(self, *, is_bounded: bool = True) -> CallConnection | None:
         """Return an idle connection for `call`, or None.
@@ -94,6 +105,9 @@ class Pool:
         """Keep a connection for the next call, or close it."""
         now = time.monotonic()
         connection.idle_since = now
+        if connection.is_usable:
+            self.answered_at = now
+        connection.wait = None
         if connection.is_usable and now < connection.expires_at:
             self._idle.append(connection)
             if self._is_closed:
@@ -157,10 +171,14 @@ class Pool:
     def close(self) -> None:
         """Close the idle connections, and end the calls on the others."""
         self._is_closed = True
+        self.interrupt("the client was closed")
+
+    def interrupt(self, reason: str) -> None:
+        """Do the same as `close`, with a text for the errors, and accept new connections."""
         self.close_idle()
         with self._mutex:
             for connection in list(self._open):
-                connection.interrupt()
+                connection.interrupt(reason)
 
     def _send(
         self, connection: CallConnection, limit: AttemptLimit | None, body: bytes, seconds: float

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,13 +20,15 @@ from rafthttp.client.attempts import (
     refusal_of,
 )
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Frame
+from rafthttp.client.host_watch import HostWatch
 from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.settings import ClientSettings
 from rafthttp.client.streams import Streams
 from rafthttp.http.messages import OUTCOME_HEADER
-from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
+from rafthttp.http.outgoing.attempt_limit import find_limit
+from rafthttp.http.outgoing.dial import Dial, dial_tcp, dial_tls
 from rafthttp.http.outgoing.greetings import GreetingClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import FOLLOW_SECONDS, follow, read_lines
@@ -39,6 +42,7 @@ from rafthttp.raft.errors import (
     RaftHttpError,
     is_caused_by,
 )
+from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
 from rafthttp.system import SOCKETS_ARE_FILES
@@ -57,6 +61,7 @@ class Access:
         http: None until `open`.
         streams: None until `open`, and if the client cannot use streams.
         has_lone_address: whether the client was given a single address, and no node.
+        watches: those of the members whose hosts can be knocked at.
         key_file: set by `open`.
         lines: the lines of `key_file` from which the current keys were made.
     """
@@ -74,6 +79,7 @@ class Access:
         self.has_lone_address = (
             isinstance(settings.members, Sequence) and len(settings.members) == 1
         )
+        self.watches: dict[ServerAddress, HostWatch] = {}
         self._settings = settings
         self.tls = tls
         self._tasks = tasks
@@ -87,12 +93,19 @@ class Access:
         self.lines: tuple[str, ...] = read_lines(self.key_file.path)
         self._identity = Identity(self._tasks.owner, self.key_file.keys(self.lines))
         dial = settings.dial or (dial_tcp() if self.tls is None else dial_tls(self.tls))
+        dial = partial(self._dial_watched, dial)
         self.http = GreetingClient(
             settings.path, dial, settings.headers, self._identity, self._cluster.admit
         )
         if settings.dial is None and SOCKETS_ARE_FILES:  # its transport may be more than a socket
             self.streams = Streams(self.http, self._tasks)
         return self.http
+
+    async def _dial_watched(
+        self, dial: Dial, address: ServerAddress, timeout: float
+    ) -> TransportStream:
+        watch = self.watches.get(address)
+        return await (dial(address, timeout) if watch is None else watch.dial(dial, timeout))
 
     def start(self) -> None:
         """Watch the files of the key and the certificates. Do nothing before `open`."""
@@ -197,21 +210,27 @@ class RemoteMember:
         access = self._access
         http = access.ensure_open()
         key_lines = access.lines
+        watch = access.watches.get(address)
+        if watch is not None and watch.has_vanished:
+            raise ForwardError(watch.reason, outcome=Outcome.DEFINITE)
         try:
-            response = await http.call(
-                address,
-                "PUT",
-                f"op={CALL}",
-                body,
-                seconds,
-                response_size_bytes_max=BODY_SIZE_BYTES_MAX,
-            )
+            with nullcontext() if watch is None else watch.awaiting_response(find_limit()):
+                response = await http.call(
+                    address,
+                    "PUT",
+                    f"op={CALL}",
+                    body,
+                    seconds,
+                    response_size_bytes_max=BODY_SIZE_BYTES_MAX,
+                )
         except PeerUnreachableError as error:
             if (refusal := access.explain_key_refusal(address, error, key_lines)) is not None:
                 raise refusal from error
             text = str(error)
             error_class: type[ForwardError] = ForwardError
-            if error.status == 413:
+            if watch is not None and watch.has_vanished:
+                text = watch.reason
+            elif error.status == 413:
                 error_class = ProxyLimitError
                 text += ". Raise the limit for bodies in the proxy or web server at that address"
             elif is_caused_by(error, ConnectionRefusedError):

@@ -93,6 +93,17 @@ async def test_a_dial_goes_on_when_its_member_is_elected_again() -> None:
         assert (await call).body == b"a"
 
 
+@pytest.mark.parametrize("op", ["read_index", "lease"])
+async def test_a_read_that_hangs_ends_when_another_member_leads(op: str) -> None:
+    async with listening() as pair:
+        read = pair.call(b"slow", op=op)
+        await until(lambda: pair.received)
+        pair.calls.follow(Leader(ServerID("n1"), pair.address))
+        assert not read.done(), "the same member was elected again"
+        pair.calls.follow(Leader(ServerID("n3"), pair.address))
+        await outcome_of(read, "n3 leads now")
+
+
 async def test_a_call_whose_stream_breaks_is_unknown_and_not_sent_again() -> None:
     async with listening() as pair:
         await pair.call(b"first")

@@ -33,7 +33,7 @@ from rafthttp.http.streams.call_frames import (
 )
 from rafthttp.http.streams.carriers import OwnStream
 from rafthttp.member.forwarding.dials import Dials
-from rafthttp.member.forwarding.format import APPLY
+from rafthttp.member.forwarding.format import APPLY, LEASE, READ_INDEX
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
@@ -146,11 +146,18 @@ class CallClient:
             stream.take_receipt(receipt)
 
     def follow(self, leader: Leader) -> None:
-        """Stop dialling former leaders, and stop waiting for their receipts."""
+        """Stop dialling former leaders, and stop waiting for their receipts and read indexes.
+
+        A former leader may have vanished, and the new one can confirm a read at once.
+        """
         self._loop.call_soon(self._end_dials, leader)  # the task of a call may not have begun yet
         for stream in list(self._streams.values()):
-            if stream.member.id != leader.id and not stream.is_open:
+            if stream.member.id == leader.id:
+                continue
+            if not stream.is_open:
                 stream.abort(f"the stream was closed, and {leader.id} leads now")
+            elif stream.is_reading and stream.answer is not None:
+                stream.abort(f"{leader.id} leads now")
 
     async def send_receipt(self, member: Leader, receipt: Receipt) -> None:
         """Deliver a receipt on a new stream, whose handshake proves who gets the answer in it.
@@ -197,6 +204,7 @@ class CallClient:
     ) -> asyncio.Future[ForwardResponse]:
         answer: asyncio.Future[ForwardResponse] = self._loop.create_future()
         stream.needs_receipt = self._needs_receipts and op == APPLY
+        stream.is_reading = op in (READ_INDEX, LEASE)
         stream.limit = limit
         if limit is not None:
             now = self._loop.time()
@@ -353,6 +361,7 @@ class _CallingEnd:
 
     Attributes:
         needs_receipt: If true, the latest call waits for a receipt if the stream is cut.
+        is_reading: If true, the latest call asks for a read index, and may be given up at any time.
         answer: This future belongs to the unanswered call, even if its caller has cancelled it.
         limit: This learns how the latest call and its answer flow.
     """
@@ -365,6 +374,7 @@ class _CallingEnd:
         self.idle_since = 0.0
         self.name = secrets.token_bytes(NAME_SIZE_BYTES)
         self.needs_receipt = False
+        self.is_reading = False
         self.limit: AttemptLimit | None = None
         self._sent_calls = 0
         self._large_call_end = 0

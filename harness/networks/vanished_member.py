@@ -1,4 +1,4 @@
-"""The host of a member vanishes, while programs on another host use the cluster."""
+"""The host of a member vanishes, or only seems to, while programs on another host use it."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
 from typing import Final
+
+import psutil
 
 from harness.networks.site import APPLICATION, MEMBERS, Site, other_members
 from harness.processes.program import Program
@@ -62,6 +64,30 @@ def measure_pauses(site: Site, *, is_leader: bool) -> dict[str, float]:
 
     readers["a read on a new connection"] = partial(_read_calls, idle_reader)
     return {name: _find_longest_pause(read(), vanished_at) for name, read in readers.items()}
+
+
+def measure_busy_follower(site: Site, busy_seconds: float, round_trip_ms: float) -> float:
+    """Stop the processes of a writer's member for a while, and return the writer's longest pause.
+
+    The other members are near the writer. So the pause is shorter only if the writer has left.
+    """
+    members = [site.start_member(host) for host in MEMBERS]
+    follower = other_members(site.wait_for_health())[0]
+    writer = site.start_module(APPLICATION, "harness.networks.callers", "count", site.url(follower))
+    read_calls = partial(_read_calls, writer)
+    _wait_for_calls([read_calls], time.monotonic())
+    site.router.set_round_trip(follower, [APPLICATION], round_trip_ms)
+
+    parent = psutil.Process(members[follower].pid)
+    processes = [parent, *parent.children(recursive=True)]
+    for process in processes:
+        process.suspend()
+    stopped_at = time.monotonic()
+    time.sleep(busy_seconds)
+    for process in processes:
+        process.resume()
+    _wait_for_calls([read_calls], time.monotonic())
+    return _find_longest_pause(read_calls(), stopped_at)
 
 
 def _wait_for_calls(readers: list[Callable[[], list[tuple[float, float]]]], since: float) -> None:

@@ -58,11 +58,29 @@ class Fleet(DefaultHosts):
     async def _write(self, _host: Host, node: Node) -> None:
         while True:
             await asyncio.sleep(self.rng.uniform(1, 2))
-            self._last_number += 1
-            number = self._last_number
             with suppress(RaftError):
-                await node.call(Ledger.add, number)
-                self.acknowledged.add(number)
+                await self._write_once(node)
+
+    async def _write_once(self, node: Node) -> None:
+        self._last_number += 1
+        number = self._last_number
+        await node.call(Ledger.add, number)
+        self.acknowledged.add(number)
+
+    async def expect_service(self) -> None:
+        """Check that every server that runs is ready, takes a write, and reads all earlier ones."""
+
+        async def use(node: Node) -> str | None:
+            await self._write_once(node)
+            acknowledged = set(self.acknowledged)
+            if not acknowledged <= set((await node.read()).numbers):
+                return "a read lacks an acknowledged write"
+            obstacle = await node._runner.parts().obstacle(must_be_ready=True)
+            return obstacle and obstacle.text
+
+        for host in self.all:
+            if host.process and host.node and (fault := await self.run_in(host, use(host.node))):
+                raise InvariantError(f"serves: {host.id}: {fault}")
 
     def with_suffrage(self, suffrage: Suffrage) -> list[Host]:
         """Return the servers that have this suffrage by the leader's configuration."""
@@ -128,6 +146,7 @@ async def _voters_die(fleet: Fleet, _leader: Host) -> None:
     for host in dead:
         fleet.kill(host)
     await fleet.expect_replacement(dead)
+    await fleet.expect_service()
     await fleet.expect_voters(fleet.voters)
 
 
@@ -141,9 +160,12 @@ async def _leader_is_cut_off(fleet: Fleet, leader: Host) -> None:
 
 
 async def _nonvoters_die(fleet: Fleet, _leader: Host) -> None:
+    """Those that have lost their disks join again, all at once."""
     voters = fleet.voters
     for host in fleet.nonvoters:
         fleet.kill(host)
+        if fleet.rng.random() < 0.5:
+            host.wipe()
     await fleet.wait(2 * REPLACEMENT_SECONDS)
     await fleet.expect_voters(voters)
 
@@ -187,8 +209,11 @@ async def _leader_dies_in_a_replacement(fleet: Fleet, leader: Host) -> None:
     fleet.kill(fleet.rng.choice([host for host in fleet.voters if host is not leader]))
     assert leader.raft is not None
     raft = leader.raft
+    deadline = fleet.loop.now + REPLACEMENT_SECONDS + _NOTICE_SECONDS
     while len(raft.get_configuration().configuration.voters) == fleet.target:
-        await asyncio.sleep(0.001)
+        if fleet.loop.now > deadline:
+            raise InvariantError("replacement: no member has got the vote of the dead voter")
+        await asyncio.sleep(0.001)  # `Hosts.wait` would miss the moment
     fleet.kill(leader)
     await fleet.wait(fleet.rng.uniform(0, 2 * REPLACEMENT_SECONDS))
 
@@ -211,6 +236,7 @@ async def _run(fleet: Fleet, steps: Sequence[str]) -> None:
         fleet.record(("step", step))
         await STEPS[step](fleet, leader)
     await fleet.settle()
+    await fleet.expect_service()
     acknowledged = set(fleet.acknowledged)
     lost = acknowledged - set((await fleet.equal_state()).numbers)
     if lost:

@@ -103,6 +103,14 @@ class ModelRaft:
         await self._called("add_staging", server_id, address)
         return self._add(Server(server_id, address, Suffrage.STAGING), prev_index, timeout)
 
+    async def demote_voter(
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+    ) -> Index:
+        await self._called("demote_voter", server_id)
+        server = self.latest.configuration.get(server_id)
+        assert server is not None
+        return self._add(server._replace(suffrage=Suffrage.NONVOTER), prev_index, timeout)
+
     def _add(self, server: Server, prev_index: Index, timeout: float | None) -> Index:
         assert timeout is not None
         assert timeout > 0
@@ -224,6 +232,32 @@ async def test_a_nonvoter_that_asks_for_a_vote_is_marked_as_joining_first() -> N
     await join(raft, N2)
     assert names(raft) == JOINED
     assert raft.latest.configuration.has_vote(N2.id)
+
+
+async def test_of_two_servers_that_join_at_once_only_one_gets_the_last_vote() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id, N3.address: N3.id}
+    raft.hooks["add_voter"] = lambda: asyncio.sleep(0)  # both have seen the free vote by then
+    changes = [request(ChangeKind.JOIN, server) for server in (N2, N3)]
+    await answered(raft, *changes, voters=2)
+    for change in changes:
+        await change.wait()
+    assert {call[1] for call in raft.calls if call[0] == "add_voter"} == {N2.id, N3.id}
+    suffrages = sorted(server.suffrage.name for server in raft.latest.configuration)
+    assert suffrages == ["NONVOTER", "VOTER", "VOTER"]
+
+
+async def test_a_nonvoter_that_repeats_its_join_changes_nothing_and_need_not_be_stable() -> None:
+    raft = ModelRaft(N1, N2._replace(suffrage=Suffrage.NONVOTER))
+    before = raft.latest
+
+    async def never_stable(server_id: ServerID, *, timeout: float) -> None:
+        raise TimedOutError(f"{server_id} is not stable in {timeout} s", outcome=Outcome.DEFINITE)
+
+    change = request(ChangeKind.JOIN, N2)
+    await answered(raft, change, voters=1, wait_stable=never_stable)
+    await change.wait()
+    assert raft.latest == before
 
 
 async def test_a_server_that_is_not_stable_stays_without_a_vote() -> None:

@@ -31,9 +31,17 @@ from rafthttp import (
     State,
     Suffrage,
 )
+from rafthttp.http import Handler, Layer, Listener, dial_tcp
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.decisions import Decision, Promote, Remove, decide
-from rafthttp.raft import LatestConfiguration, PeerProgress
+from rafthttp.raft import (
+    LatestConfiguration,
+    MemorySnapshotStore,
+    MemoryStore,
+    NetworkTransport,
+    PeerProgress,
+    Raft,
+)
 from rafthttp.raft.errors import (
     PeerUnreachableError,
     RemoteError,
@@ -281,6 +289,19 @@ async def test_a_dead_server_is_removed_once_a_replacement_has_joined() -> None:
         assert await n1.apply(b"12") == 2
 
 
+@pytest.mark.wide
+async def test_a_founder_gives_votes_to_two_of_those_that_join_and_later_to_another() -> None:
+    config = replace(QUICK, cleanup_dead_servers=False, voters=3)
+    async with cluster(1, config) as members:
+        n1, *others = members.nodes[0], *[await members.add() for _ in range(4)]
+        await until(lambda: all(n.leader and not n.joining for n in others), "all have joined")
+        assert (voters(n1), len(ids(n1))) == (3, 5)
+        dead = next(node for node in others if suffrage(n1, node) is Suffrage.VOTER)
+        await members.kill(dead)
+        await until(lambda: suffrage(n1, dead) is Suffrage.NONVOTER, "it has lost its vote")
+        assert voters(n1) == 3
+
+
 @pytest.mark.slow
 async def test_no_server_is_removed_unless_the_setting_is_on() -> None:
     async with cluster(4, replace(QUICK, cleanup_dead_servers=False)) as members:
@@ -371,6 +392,36 @@ async def test_only_the_leader_reports_health() -> None:
         assert now.healthy
         assert all((server.last_contact or 0) < 0.5 for server in now.servers)
     assert n1.health() is None
+
+
+@asynccontextmanager
+async def reader_of_the_parts() -> AsyncGenerator[Server]:
+    handler = Handler()
+    listener = Listener(handler, "127.0.0.1", 0)
+    await listener.start()
+    layer = Layer("/raft", f"127.0.0.1:{listener.port}", handler, dial_tcp())
+    stores = MemoryStore(), MemorySnapshotStore()
+    raft = await Raft.start(Config("reader"), Nothing(), *stores, NetworkTransport(layer))
+    try:
+        yield Server(raft.id, layer.address, Suffrage.NONVOTER)
+    finally:
+        await raft.shutdown()
+        await listener.close()
+
+
+@pytest.mark.wide
+async def test_a_reader_that_is_no_node_gets_no_vote() -> None:
+    config = replace(QUICK, cleanup_dead_servers=False, voters=3)
+    async with cluster(3, config) as members, reader_of_the_parts() as reader:
+        n1, _, n3 = members.nodes
+        await n1.raft.add_nonvoter(reader.id, reader.address)
+        await n1.raft.wait_caught_up(reader.id, timeout=10)
+        await members.kill(n3)
+        await until(lambda: silent_for(n1, n3) > 2.5, "n3 has long been dead")
+        assert n1.raft.get_configuration().configuration.get(reader.id) == reader
+        n4 = await members.add()
+        await until(lambda: suffrage(n1, n3) is Suffrage.NONVOTER, "n3 is replaced")
+        assert suffrage(n1, n4) is Suffrage.VOTER
 
 
 # -- before a removal, against a small model of a server

@@ -1,0 +1,99 @@
+"""Many simulated members with few voters: how votes move, and what works without one."""
+
+import random
+
+import pytest
+
+from harness.server_simulator.fleet import STEPS, Fleet, Ledger, simulate_fleet
+from harness.server_simulator.runs import simulated
+from rafthttp import AutopilotConfig
+
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("seed", "step"), list(enumerate(STEPS)))
+def test_the_cluster_keeps_its_voters_and_its_writes(seed, step):
+    assert simulate_fleet(seed, [step])["acknowledged"] > 10
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(50))
+def test_the_cluster_keeps_its_voters_and_its_writes_through_random_steps(seed):
+    assert simulate_fleet(seed)["acknowledged"] > 10
+
+
+def run_with_four_members(scenario):
+    """Run a scenario once three of four members vote."""
+    rng = random.Random(0)
+
+    async def run(fleet):
+        await scenario(fleet, await fleet.settle())
+
+    with simulated(rng, scenario.__name__) as loop:
+        loop.run(run(Fleet(loop, rng, count=4, target=3)))
+
+
+@pytest.mark.wide
+def test_locks_jobs_tasks_and_the_cache_work_on_a_nonvoter():
+    done = set()
+
+    def with_work(host):
+        node = host.new_node(Ledger)
+
+        @node.job(every=1)
+        async def report(_lock, _due):
+            done.add("job")
+
+        @node.task(name="send")
+        async def send(text: str):
+            done.add(text)
+
+        async def use():
+            async with node.lock("x"):
+                await node.cache.set("key", "cache")
+                done.add(await node.cache.get("key"))
+            await node.enqueue(send, "task")
+
+        host.use = use
+        return node
+
+    async def scenario(fleet, _leader):
+        (nonvoter,) = fleet.nonvoters
+        fleet.kill(nonvoter)
+        nonvoter.program = with_work
+        await fleet.settle()
+        await fleet.run_in(nonvoter, nonvoter.use())
+        await fleet.until(lambda: done == {"job", "task", "cache"}, "all kinds of work are done")
+        assert fleet.nonvoters == [nonvoter]
+
+    run_with_four_members(scenario)
+
+
+@pytest.mark.wide
+def test_the_setting_of_the_leader_applies():
+    async def scenario(fleet, leader):
+        changed = next(host for host in fleet.voters if host is not leader)
+        fleet.kill(changed)
+        changed.autopilot = AutopilotConfig(voters=5)
+        await fleet.expect_voters(fleet.voters)
+        overview = await fleet.run_in(leader, leader.node.overview())
+        assert f"5 on {changed.id}" in overview.detail
+
+        await fleet.lead(changed)
+        await fleet.until(lambda: len(fleet.voters) == 4, "all four vote")
+        await fleet.lead(leader)
+        await fleet.until(lambda: len(fleet.voters) == 3, "three vote again")
+        assert fleet.leading() is leader
+
+    run_with_four_members(scenario)
+
+
+@pytest.mark.wide
+def test_a_voter_whose_disk_hangs_is_replaced_although_it_answers():
+    async def scenario(fleet, leader):
+        sick = next(host for host in fleet.voters if host is not leader)
+        sick.disk.hang_log()
+        await fleet.expect_replacement([sick])
+
+    run_with_four_members(scenario)

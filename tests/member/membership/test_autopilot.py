@@ -32,6 +32,7 @@ from rafthttp import (
     Suffrage,
 )
 from rafthttp.http import Handler, Layer, Listener, dial_tcp
+from rafthttp.http.security.identity import Identity
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.decisions import Decision, Promote, Remove, decide
 from rafthttp.raft import (
@@ -395,8 +396,8 @@ async def test_only_the_leader_reports_health() -> None:
 
 
 @asynccontextmanager
-async def reader_of_the_parts() -> AsyncGenerator[Server]:
-    handler = Handler()
+async def reader_of_the_parts(member: Node) -> AsyncGenerator[Server]:
+    handler = Handler(identity=Identity("reader", member.handler.identity.secrets))
     listener = Listener(handler, "127.0.0.1", 0)
     await listener.start()
     layer = Layer("/raft", f"127.0.0.1:{listener.port}", handler, dial_tcp())
@@ -412,7 +413,7 @@ async def reader_of_the_parts() -> AsyncGenerator[Server]:
 @pytest.mark.wide
 async def test_a_reader_that_is_no_node_gets_no_vote() -> None:
     config = replace(QUICK, cleanup_dead_servers=False, voters=3)
-    async with cluster(3, config) as members, reader_of_the_parts() as reader:
+    async with cluster(3, config) as members, reader_of_the_parts(members.nodes[0]) as reader:
         n1, _, n3 = members.nodes
         await n1.raft.add_nonvoter(reader.id, reader.address)
         await n1.raft.wait_caught_up(reader.id, timeout=10)

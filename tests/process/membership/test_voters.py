@@ -44,6 +44,7 @@ def write(cluster: ServeCluster, acknowledged: list[str], must_stop: threading.E
                     acknowledged.append(key)
 
 
+@pytest.mark.timeout(600)  # twelve processes share few cores
 def test_twelve_members_keep_every_write_while_five_voters_are_killed(
     clusters: Callable[..., ServeCluster],
 ) -> None:

@@ -73,7 +73,7 @@ class Campaign:
         """Put a request for every other voter into the `Ready`."""
         self.after = None
         if self.phase is Phase.PRE_VOTE or not server.config.pre_vote:  # an attempt begins
-            server.hides_log = not server.hides_log
+            server.hides_log = is_adding_second_voter(server) and not server.hides_log
         end = shown_log_end(server)
         server.out.votes.extend(
             VoteRequest(
@@ -174,11 +174,16 @@ def shown_log_end(server: ServerState) -> LogPosition:
     The blank server cannot have forgotten an entry that this one lacks, because each majority
     includes this one. A voter that has a log refuses more often then, which is always safe.
     """
-    members = server.members
-    was_alone = [voter.id for voter in members.committed.voters] == [server.local_id]
-    if server.hides_log and was_alone and len(members.voters) == 2:
+    if server.hides_log and is_adding_second_voter(server):
         return FIRST_ENTRY
     return LogPosition(server.log.last_term, server.log.last_index)
+
+
+def is_adding_second_voter(server: ServerState) -> bool:
+    """Return whether this server was the only voter, until a change that is not committed."""
+    members = server.members
+    was_alone = [voter.id for voter in members.committed.voters] == [server.local_id]
+    return was_alone and len(members.voters) == 2
 
 
 def is_outsider(

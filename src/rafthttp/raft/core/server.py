@@ -102,8 +102,8 @@ class ServerState:
 
         The next campaign uses a higher term, because other voters may have voted in this one.
         """
-        self.hides_log = True
-        """Changes with each attempt to be elected; see `election.shown_log_end`."""
+        self.hides_log = False
+        """Whether the latest campaign shows only the first entry (`election.shown_log_end`)."""
         self.out = Ready()
         self.unanswered_timeout_nows = 0
         """How many servers were asked to campaign and may still do so; no lease meanwhile."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import heapq
 import os
+import random
 import select
 import struct
 import threading
@@ -80,6 +81,8 @@ class Router:
         self._hosts = {inet_aton(namespaces.host(host)): host for host in range(size)}
         self._links = {pair: Link() for pair in permutations(range(size), 2)}
         self._stopping = threading.Event()
+        self._loss_chance = 0.0
+        self._rng = random.Random(1)  # noqa: S311 - no secret
         self.downlinks = [Downlink() for _ in range(size)]
 
     def set_round_trip(self, host: int, others: Iterable[int], round_trip_ms: float) -> None:
@@ -91,6 +94,10 @@ class Router:
         """Drop larger packets between a host and the others, without a message to the sender."""
         for pair in links_between([host], others):
             self._links[pair].packet_bytes_max = size_bytes_max
+
+    def lose_packets(self, chance: float) -> None:
+        """Drop each packet on any link with this chance."""
+        self._loss_chance = chance
 
     def close_port(self, host: int, port: int) -> None:
         """Drop all packets to a port, as a firewall does. The host can still connect to others."""
@@ -136,7 +143,7 @@ class Router:
 
     def _plan_arrival(self, source: int, target: int, packet: bytes) -> float | None:
         link = self._links[source, target]
-        if link.drops(packet):
+        if link.drops(packet) or self._rng.random() < self._loss_chance:
             return None
         passed_at = self.downlinks[target].enqueue(len(packet), time.monotonic())
         return None if passed_at is None else passed_at + link.delay_seconds

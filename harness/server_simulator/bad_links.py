@@ -111,9 +111,13 @@ class LinkedHosts(SickHosts):
         self.count = int(task.result())
         self.pause_seconds = self.loop.now - began
 
+    def count_elections(self) -> int:
+        """Return by how much the term has risen since `begin`."""
+        return self._term() - self._first_term
+
     def check_elections(self, count_max: int) -> None:
         """Check that a server leads, after at most so many elections."""
-        count = self._term() - self._first_term
+        count = self.count_elections()
         if count > count_max or self.leading() is None:
             leader = self.leading()
             raise InvariantError(f"elections: {leader and leader.id} leads after {count}")
@@ -135,6 +139,9 @@ class LinkedHosts(SickHosts):
         overview = await self.overview(self.followers(host)[0])
         if overview.headline != f"{host.id} is not healthy":
             raise InvariantError(f"blame: {overview.headline}")
+
+
+Situation = Callable[[LinkedHosts], Awaitable[None]]
 
 
 def _act_as_go_member(host: SickHost) -> None:
@@ -531,7 +538,7 @@ async def _earlier_followers(hosts: LinkedHosts) -> None:
     hosts.check_elections(0)
 
 
-SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
+SITUATIONS: Final[dict[str, Situation]] = {
     "proxy stops": partial(_port_closes, "refuses"),
     "firewall closes": partial(_port_closes, "drops"),
     "proxy stops twice": _port_closes_twice,
@@ -581,8 +588,8 @@ _SERVER_COUNTS: Final = {
 """The other situations draw three or five."""
 
 
-async def _run(hosts: LinkedHosts, situation: str) -> float:
-    await SITUATIONS[situation](hosts)
+async def _run(hosts: LinkedHosts, situation: Situation) -> float:
+    await situation(hosts)
     pause_seconds = hosts.pause_seconds
     hosts.network.mend_ports_and_packets()
     hosts.cut_off()
@@ -601,11 +608,17 @@ def simulate_bad_links(seed: int, situation: str) -> float:
     Raises:
         InvariantError: a check has failed; the text starts with its name.
     """
+    call = f"bad_links.simulate_bad_links({seed}, {situation!r})"
+    return run_situation(seed, SITUATIONS[situation], call, _SERVER_COUNTS.get(situation))
+
+
+def run_situation(seed: int, situation: Situation, call: str, count: int | None = None) -> float:
+    """Do the same for any situation. `call` names the run in the file of a failure."""
     rng = random.Random(seed)  # noqa: S311 - histories must repeat
     answer_seconds = discovery.ANSWER_SECONDS  # a simulation shortens it to less than a distance
     with (
-        simulated(rng, f"bad_links.simulate_bad_links({seed}, {situation!r})") as loop,
+        simulated(rng, call) as loop,
         mock.patch.object(discovery, "ANSWER_SECONDS", answer_seconds),
     ):
-        hosts = LinkedHosts(loop, rng, _SERVER_COUNTS.get(situation))
+        hosts = LinkedHosts(loop, rng, count)
         return loop.run(_run(hosts, situation))

@@ -27,6 +27,9 @@ _BROKEN_SECONDS: Final = 0.5
 _HALF_OPEN_SECONDS: Final = 30.0
 PACKET_BYTES_MAX: Final = 1400
 """A narrow link loses larger writes."""
+# Linux sends a lost packet again after this time, and a lost SYN after the second one.
+_RESEND_SECONDS: Final = 0.2
+_RESEND_SYN_SECONDS: Final = 1.0
 _RESET: Final = b""
 
 
@@ -38,6 +41,7 @@ class VirtualTransport(asyncio.Transport):
         self.network = network
         self.process = process
         self.local, self.remote = local, remote
+        self.remote_port = 50_000
         self.peer: VirtualTransport | None = None
         self.waits = False
         """Whether a partition holds back the next piece in flight."""
@@ -68,7 +72,7 @@ class VirtualTransport(asyncio.Transport):
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return the hosts of both ends; there is no socket."""
         if name == "peername":
-            return (self.remote, 50_000)
+            return (self.remote, self.remote_port)
         if name == "sockname":
             return (self.local, 50_000)
         return default
@@ -268,6 +272,7 @@ class VirtualTransport(asyncio.Transport):
             return
         network = self.network
         sent = network.transmit(self.local, self.remote, len(chunk or b""))
+        sent += network.resending_seconds(_RESEND_SECONDS)
         arrival = max(self._last_arrival, sent + network.latency(self.local, self.remote))
         self._last_arrival = arrival
         self._flight.append((arrival, chunk))
@@ -378,9 +383,11 @@ class VirtualNetwork:
         connections: how many connections each host has opened.
         latency_max: a piece takes up to this time, in addition to the distance.
         delay_chance: how likely a piece takes up to fifty times `latency_max`.
+        loss_chance: how likely a piece, or a packet that opens a connection, is sent again.
         reset_chance: how likely a connection breaks when a piece arrives.
         refuse_chance: how likely a dial is refused.
-        cuts: how the stream is cut into pieces: `whole`, `pieces` of up to 64 bytes, or `mixed`.
+        cuts: how the stream is cut into pieces: `whole`, `pieces` of up to 64 bytes, `mixed`, or
+            `packets`.
         seen: how often each fault happened.
         health: is informed of every slow or broken link.
     """
@@ -406,7 +413,7 @@ class VirtualNetwork:
         self.shared_links: dict[tuple[str, str], SharedLink] = {}
         self.connections: Counter[str] = Counter()
         self.latency_max = 0.001
-        self.delay_chance = self.reset_chance = self.refuse_chance = 0.0
+        self.delay_chance = self.loss_chance = self.reset_chance = self.refuse_chance = 0.0
         self.cuts = "whole"
         self.window_bytes = 64 << 10
         self.seen: Counter[str] = Counter()
@@ -440,8 +447,23 @@ class VirtualNetwork:
             self.health.mark_faulty((source, target), seconds)
         return self.distances.get((source, target), 0.0) + seconds
 
+    def resending_seconds(self, first_seconds: float) -> float:
+        """Draw how late a packet is because it was lost. Each further wait is twice as long."""
+        seconds = 0.0
+        while self.loss_chance and self._rng.random() < self.loss_chance:
+            seconds += seconds + first_seconds
+        return seconds
+
+    def _opening_seconds(self, source: str, target: str) -> float:
+        """Draw the time of a SYN or its answer, which waits behind the pieces on the link."""
+        queued_seconds = self.transmit(source, target, 0) - self.loop.now_in_callback
+        resent_seconds = self.resending_seconds(_RESEND_SYN_SECONDS)
+        return queued_seconds + resent_seconds + self.latency(source, target)
+
     def cut(self, size: int) -> int:
         """Draw how many of `size` bytes go in one piece."""
+        if self.cuts == "packets":
+            return min(size, PACKET_BYTES_MAX)
         if self.cuts == "whole" or size == 1 or (self.cuts == "mixed" and self._rng.random() < 0.7):
             return size
         self.seen["cut"] += 1
@@ -580,7 +602,7 @@ class VirtualNetwork:
     ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
         """Dial. Waits for as long as the other host does not answer."""
         key = f"{host}:{port}"
-        await asyncio.sleep(self.latency(process.host, host))
+        await asyncio.sleep(self._opening_seconds(process.host, host))
         while (
             self.is_held(process.host, host)
             or self.is_held(host, process.host)
@@ -601,6 +623,7 @@ class VirtualNetwork:
         near = VirtualTransport(self, process, process.host, host)
         far = VirtualTransport(self, server.process, host, process.host)
         near.peer, far.peer = far, near
+        near.remote_port = port
         far.is_accepted = True
         self.connections[process.host] += 1
         self.ends[near] = self.ends[far] = None
@@ -608,7 +631,7 @@ class VirtualNetwork:
             self._sweep()
         self.loop.call_soon(_accept, far, server.factory, context=server.process.context)
         try:
-            await asyncio.sleep(self.latency(host, process.host))
+            await asyncio.sleep(self._opening_seconds(host, process.host))
         except asyncio.CancelledError:
             near.die(silent=False)
             raise

@@ -120,6 +120,9 @@ class Nemesis:
         self._partition += 1
         self._network.blocked = blocked
         world.after((20 + self._chance.below(400)) * MS, self._join, self._partition)
+        for of, at in sorted(blocked):
+            knock_ns = 1 + self._chance.below(self._scene.election_timeout_ns)
+            world.after(knock_ns, self._network.end_knock, of, at)
         return what
 
     def _join(self, partition: int) -> None:

@@ -321,6 +321,16 @@ class Network:
         core.on_stream_closed(of, at.local_ns())
         at.settle()
 
+    def end_knock(self, of: ServerID, at: ServerID) -> None:
+        """Report to `at` that the host of `of` has vanished, if it is still cut off."""
+        server = self._scene.processes.get(at)
+        if server is None or (core := server.core) is None or (of, at) not in self.blocked:
+            return
+        if not server.defer(self.end_knock, of, at):
+            self._world.seen["vanished_host"] += core.watches_leader and core.leader == of
+            core.on_leader_vanished(of, server.local_ns())
+            server.settle()
+
     def on_crash(self, died: ServerID) -> None:
         """Close the streams of a server that crashed; its peers notice, unless they are cut off."""
         world = self._world

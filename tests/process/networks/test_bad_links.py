@@ -5,7 +5,7 @@ A scenario fails unless writes resume. `bench.figures.networks` measures how soo
 
 import pytest
 
-from harness.networks import outages, slow_worker
+from harness.networks import false_alarms, outages, slow_worker
 from harness.networks.router import missing_router
 from harness.networks.site import open_site
 from harness.servers.proxies import missing_proxies
@@ -49,6 +49,20 @@ def test_distant_members_under_uvicorn_elect_a_leader_that_stays(tmp_path, round
 
 def test_the_cache_fails_over_while_look_ups_are_slow(tmp_path):
     check_failover(tmp_path, outages.stop_during_slow_look_ups)
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        false_alarms.pause_distant_leader,
+        false_alarms.pause_leader_on_full_links,
+        false_alarms.pause_leader_on_lossy_links,
+        false_alarms.pause_leader_during_slow_look_ups,
+    ],
+)
+def test_a_leader_that_pauses_is_not_taken_for_a_vanished_host(tmp_path, scenario):
+    with open_site(tmp_path) as site:
+        assert scenario(site).false_count == 0
 
 
 def test_a_worker_behind_a_slow_link_runs_each_large_task_once(tmp_path):

@@ -29,9 +29,7 @@ def test_each_type_is_copied():
         check(made_from([(name, 1)]))
 
 
-@pytest.mark.parametrize(
-    "count", [30, pytest.param(1000, marks=pytest.mark.wide)]
-)
+@pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.wide)])
 def test_nested_and_shared_values_are_copied(count):
     chooser = random.Random(count)
     for _ in range(count):

@@ -40,6 +40,7 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.clients import Clients
+from rafthttp.raft.core.election import may_suspect_silence
 from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.messages import Seq
 from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, SoftState
@@ -151,6 +152,8 @@ class Consensus:
             return
         role.failover.tick(server)
         if now_ns >= role.timer_end_ns():
+            if role.is_in_step():
+                role.failover.expect_refusals()
             role.time_out(RoleCause.NO_LEADER)
 
     def on_paused(self, pause_ns: int, now_ns: int) -> None:
@@ -264,7 +267,21 @@ class Consensus:
         if server.config.fast_failover and server.state is State.FOLLOWER and server.leader == peer:
             self._role.failover.begin(server)
 
+    def on_leader_vanished(self, peer: ServerID, now_ns: int) -> None:
+        """The host of `peer` answers nothing (ADR 3). If it is the watched leader, campaign."""
+        self._server.now_ns = now_ns
+        if self.watches_leader and self._server.leader == peer:
+            self._role.failover.expect_refusals()
+            self._role.time_out(RoleCause.LEADER_VANISHED)
+
     # -- status
+
+    @property
+    def watches_leader(self) -> bool:
+        """Whether `on_leader_vanished` would have an effect."""
+        server = self._server
+        is_following = server.state is State.FOLLOWER and server.leader is not None
+        return is_following and server.members.is_voter and may_suspect_silence(server)
 
     @property
     def state(self) -> State:

@@ -135,12 +135,27 @@ class FastFailover:
         self.retries = _RETRIES_MAX
         return True
 
+    def expect_refusals(self) -> None:
+        """Repeat a refused campaign soon, because the others miss the leader a moment later.
+
+        That can take as long as the usual retries, and the votes may split after that.
+        """
+        self.retries = 2 * _RETRIES_MAX
+
     def take_retry(self) -> bool:
         """Return whether to repeat a refused campaign soon, and count the repetition."""
         if self.retries == 0:
             return False
         self.retries -= 1
         return True
+
+
+def may_suspect_silence(server: ServerState) -> bool:
+    """Return whether the fast failover also applies to a leader that closes no connection.
+
+    A follower's own link may be what is silent. Only with pre-votes must a majority agree.
+    """
+    return server.config.fast_failover and server.config.pre_vote
 
 
 def may_campaign(server: ServerState) -> bool:

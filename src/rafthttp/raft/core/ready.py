@@ -31,7 +31,7 @@ class CoreConfig:
 
     Attributes:
         fast_failover: whether a follower starts an election soon after the leader's connections
-            close.
+            close, or its host vanishes.
         lease_reads: whether this server keeps the promise that leases depend on, and takes leases.
             This is not safe if any voter has `fast_failover`; the core does not check that.
         disk_timeout_ns: a leader steps down if a write takes longer than this (S74). Until then, it

@@ -28,6 +28,7 @@ class RoleCause(Enum):
     A follower becomes a candidate, and perhaps the leader:
         NO_LEADER: no leader was heard for the election timeout.
         LEADER_GONE: the leader closed its connections and accepts no new one.
+        LEADER_VANISHED: the leader is silent, and its host answers no new connection.
         TOLD_TO_CAMPAIGN: the leader handed over to this server.
 
     SHUTDOWN: the server was shut down.
@@ -44,6 +45,7 @@ class RoleCause(Enum):
     NOT_ELECTED = "not_elected"
     NO_LEADER = "no_leader"
     LEADER_GONE = "leader_gone"
+    LEADER_VANISHED = "leader_vanished"
     TOLD_TO_CAMPAIGN = "told_to_campaign"
     SHUTDOWN = "shutdown"
 

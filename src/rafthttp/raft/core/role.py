@@ -7,7 +7,14 @@ timer caused it.
 
 from __future__ import annotations
 
-from rafthttp.raft.core.election import GRACE_NS, Campaign, FastFailover, Phase, may_campaign
+from rafthttp.raft.core.election import (
+    GRACE_NS,
+    Campaign,
+    FastFailover,
+    Phase,
+    may_campaign,
+    may_suspect_silence,
+)
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.pauses import Pauses
 from rafthttp.raft.core.ready import Ready
@@ -17,6 +24,11 @@ from rafthttp.raft.types import ServerID, State, Term
 
 # Counted for the no-op entry when the size of a frame is limited; its record is about this long.
 _NOOP_BYTES = 80
+# Followers that are in step miss their leader within this part of a heartbeat timeout.
+_IN_STEP_SPREAD = 8
+# Heartbeats are at most a fifth of a heartbeat timeout apart. After a silence of a third, their
+# leader counts as irregular for this many heartbeat timeouts.
+_IRREGULAR_TIMEOUTS = 60
 
 
 class RoleChanges:
@@ -26,7 +38,7 @@ class RoleChanges:
     it is CANDIDATE.
 
     Attributes:
-        failover: the fast failover of a follower whose leader closed its connections.
+        failover: the fast failover of a follower whose leader seems gone.
         pauses: how much of this process's pauses the timers leave out.
         reason: why the role changed last.
         waiting_since_ns: when the election timer was started.
@@ -36,6 +48,8 @@ class RoleChanges:
     __slots__ = (
         "_epoch",
         "_has_waited_in_vain",
+        "_heard_term",
+        "_irregular_until_ns",
         "_lost_leader",
         "_lost_term",
         "_started_ns",
@@ -58,6 +72,8 @@ class RoleChanges:
         self._epoch = 0
         self._started_ns = server.now_ns
         self._yielded_term: Term = 0
+        self._heard_term: Term = 0
+        self._irregular_until_ns = 0
         self._lost_leader: ServerID | None = None
         """The leader of `_lost_term` that this server has missed, unless another has led since."""
         self._lost_term: Term = 0
@@ -86,8 +102,19 @@ class RoleChanges:
             self._note_leader(leader)
         self.failover.cancel()
         self.failover.retries = 0
+        self._note_silence(term)
         self.waiting_since_ns = server.last_contact_ns = server.now_ns
         server.promise(leader)
+
+    def _note_silence(self, term: Term) -> None:
+        """Remember if the leader of this term, which is heard now, was silent for long."""
+        server = self.server
+        heard_ns, timeout_ns = server.last_contact_ns, server.config.heartbeat_timeout_ns
+        if term != self._heard_term or heard_ns is None:
+            self._heard_term = term
+            self._irregular_until_ns = 0
+        elif 3 * (server.now_ns - heard_ns) > timeout_ns:
+            self._irregular_until_ns = server.now_ns + _IRREGULAR_TIMEOUTS * timeout_ns
 
     def hear_response(
         self, peer: ServerID, term: Term, request_term: Term, now_ns: int
@@ -261,7 +288,29 @@ class RoleChanges:
         if server.leader is None:
             return end_ns
         usual_ns = server.config.heartbeat_timeout_ns
+        if self.is_in_step():
+            spread_ns = (self.timeout_ns - usual_ns) // _IN_STEP_SPREAD
+            return self.waiting_since_ns + usual_ns + spread_ns
         return end_ns + server.patience_ns(usual_ns) - usual_ns
+
+    def is_in_step(self) -> bool:
+        """Return whether this follower misses its leader right after the heartbeat timeout.
+
+        An election waits until a majority has missed the leader, so timers that end together are
+        much faster than random ones. But the random time stays wherever a silence has a likely
+        cause: a leader or link that was irregular lately, an expected pause, or a new leader,
+        which may be applying the long command that has cost its predecessor the leadership.
+        """
+        server = self.server
+        usual_ns = server.config.heartbeat_timeout_ns
+        return (
+            server.leader is not None
+            and server.log.term_at(server.commit_index) == server.term
+            and self.waiting_since_ns >= self._irregular_until_ns
+            and self.timeout_ns >= usual_ns
+            and server.patience_ns(usual_ns) == usual_ns
+            and may_suspect_silence(server)
+        )
 
     def deadline_ns(self) -> int:
         """When `Consensus.tick` is needed next."""

@@ -146,6 +146,7 @@ class Driver:
             config.local_id,
         )
         self.applier.on_batch = self.stored_commit.write_when_idle
+        self.applier.on_blocked = self._expect_same_command
         self._header = RPCHeader(id=config.local_id, address=ServerAddress(transport.local_address))
         self.lease_clock = LeaseClock(self.now_ns)
         heard_ns = self.lease_clock.fresh_ns if config.lease_reads else self.now_ns
@@ -332,6 +333,14 @@ class Driver:
         self._expects_pause_until_ns = self.now_ns() + int(within_seconds * 1e9)
         self.wake()
 
+    def _expect_same_command(self, seconds: float) -> None:
+        """Allow for the other servers to apply a command that has blocked this one for so long."""
+        left_seconds = (self._expects_pause_until_ns - self.now_ns()) / 1e9
+        expected_seconds = self._expected_pause_ns / 1e9 if left_seconds > 0 else 0.0
+        # The clock of the event loop may not have advanced during the command.
+        within_seconds = 3 * seconds + self.config.heartbeat_timeout
+        self.expect_pauses(max(seconds, expected_seconds), max(within_seconds, left_seconds))
+
     # -- a turn
 
     def _turn(self) -> None:
@@ -417,6 +426,7 @@ class Driver:
             self.cache.append([record], [decode_log(record)])
         if ready.soft_state is not None or ready.configuration_changed:
             self._outbound.sync_senders()
+            self._outbound.sync_leader_watch()
         self._outbound.execute(ready)
         if ready.persist is not None and self._persist(ready.persist, now):
             again = True

@@ -104,6 +104,9 @@ class InboundStream:
         handler: The server, which answers the requests.
         owner: The transport.
         log_limit: Limits the warnings that the peer causes.
+
+    Attributes:
+        peer: The server that its last RPC header has named, or "".
     """
 
     def __init__(
@@ -122,7 +125,8 @@ class InboundStream:
         self._answers: deque[_PendingAnswer] = deque()
         self._body: SnapshotBody | None = None
         self._header: RPCHeader | None = None
-        self._peer = ServerID("")
+        self.peer = ServerID("")
+        self.received_bytes = 0
         self._write_paused = False
         self._reading = True
         self._is_processing = False
@@ -146,6 +150,7 @@ class InboundStream:
 
     def data_received(self, data: bytes) -> None:
         """Pass on the requests that these bytes complete (`StreamReceiver`)."""
+        self.received_bytes += len(data)
         if not self._is_closed:
             self._decoder.feed(data)
             self._process()
@@ -169,7 +174,7 @@ class InboundStream:
             )
             lost.__cause__ = error
             self._body.fail(lost)
-        self._owner.on_inbound_closed(self, self._peer)
+        self._owner.on_inbound_closed(self, self.peer)
 
     def pause_writing(self) -> None:
         """Accept no more requests: the peer does not read its answers (`StreamReceiver`)."""
@@ -287,9 +292,9 @@ class InboundStream:
             if proven_id is not None and header.id != proven_id:
                 raise ProtocolError(f"it is {proven_id}, and speaks as {header.id or 'nobody'}")
             self._header = header
-            if header.id and header.id != self._peer:
-                self._owner.on_peer_named(self._peer, header.id)
-                self._peer = header.id
+            if header.id and header.id != self.peer:
+                self._owner.on_peer_named(self.peer, header.id)
+                self.peer = header.id
         body = None
         if isinstance(request, InstallSnapshotRequest):
             body = SnapshotBody(request.size, self._process)

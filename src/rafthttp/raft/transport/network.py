@@ -30,6 +30,7 @@ from rafthttp.raft.transport.protocols import (
     RpcHandler,
     ServerAddressProvider,
     SnapshotSource,
+    SocketStream,
     Stream,
     StreamLayer,
 )
@@ -274,6 +275,20 @@ class NetworkTransport:
             return False
         stream.abort()
         return True
+
+    async def find_socket(self, target: Leader, timeout: float) -> tuple[str, int] | None:
+        """Return the socket address to which a new stream leads (`SocketTransport`)."""
+        try:
+            stream = await self._dial(self.address_of(target), timeout)
+        except TransportError:
+            return None
+        found = stream.client if isinstance(stream, SocketStream) else None
+        stream.abort()
+        return found
+
+    def received_bytes(self, peer: ServerID) -> int:
+        """Return how many bytes have arrived on a peer's open streams (`SocketTransport`)."""
+        return sum(one.received_bytes for one in self._acceptor.streams if one.peer == peer)
 
     # -- the end
 

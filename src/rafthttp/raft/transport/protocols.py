@@ -282,6 +282,19 @@ class ServerAddressProvider(Protocol):
         ...
 
 
+@runtime_checkable
+class SocketTransport(Protocol):
+    """A `Transport` over sockets. With any other, a vanished leader takes as long as a hung one."""
+
+    async def find_socket(self, target: Leader, timeout: float) -> tuple[str, int] | None:
+        """Return the IP address and port to which a new stream leads, or None if there is none."""
+        ...
+
+    def received_bytes(self, peer: ServerID) -> int:
+        """Return how many bytes have arrived on the streams that a peer has open."""
+        ...
+
+
 class Transport(Protocol):
     """Carries RPCs between servers, as hashicorp/raft's `Transport` does.
 

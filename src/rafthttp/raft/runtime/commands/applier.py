@@ -32,6 +32,7 @@ _log = logging.getLogger("rafthttp.raft")
 # handful of iterations for one commit, and its disk thread runs between them. An iteration costs a
 # twentieth of this.
 _SLICE_SECONDS: Final = 0.002
+_BLOCKED_SECONDS: Final = 0.1
 # How many entries to decode or take from the cache at a time. This takes less than a millisecond.
 _BATCH_ENTRIES: Final = 1024
 _READ_BYTES: Final = 4 << 20
@@ -53,6 +54,7 @@ class Applier:
         applied: the state machine has applied everything up to this index.
         on_applied: gets the last index of each batch, and the size of its commands in bytes.
         on_batch: called after each batch.
+        on_blocked: gets the seconds of a batch that has kept the event loop for long.
         replacements: how often the whole state was replaced.
         on_progress: called after each batch and each replacement, behind the results.
         on_doubt: see `doubt`.
@@ -99,6 +101,7 @@ class Applier:
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
         self.on_batch: Callable[[], None] | None = None
+        self.on_blocked: Callable[[float], None] | None = None
         self.replacements = 0
         self.on_progress: Callable[[], None] | None = None
         self.on_doubt: Callable[[], None] | None = None
@@ -227,6 +230,8 @@ class Applier:
                 self._apply(ends)
                 began, now = now, time.perf_counter()
                 self.batch_time.observe(now - began)
+                if now - began > _BLOCKED_SECONDS and self.on_blocked is not None:
+                    self.on_blocked(now - began)
                 if now > ends and self.applied < self._target:
                     self._slice = self._loop.call_soon(self._run)
                     return

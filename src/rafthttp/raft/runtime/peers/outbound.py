@@ -10,19 +10,21 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, Final, Protocol
 
+from rafthttp.raft.config import Config
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Heartbeat, Send, VoteRequest
 from rafthttp.raft.core.ready import Ready
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, TransportError
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.number_limits import is_plausible_term
+from rafthttp.raft.runtime.peers.leader_watch import LeaderWatch
 from rafthttp.raft.runtime.peers.reachability import Reachability
 from rafthttp.raft.runtime.peers.sender import PeerSender
 from rafthttp.raft.runtime.reporting.notifier import Notifier
 from rafthttp.raft.runtime.snapshots.new_members import FIRST_ENTRIES
 from rafthttp.raft.runtime.snapshots.send import SnapshotSender
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.raft.transport.protocols import Transport
+from rafthttp.raft.transport.protocols import SocketTransport, Transport
 from rafthttp.raft.types import Index, Leader, ServerID, State, Term
 from rafthttp.raft.wire.records import (
     AppendEntriesResponse,
@@ -45,6 +47,11 @@ _VOTE_TIMEOUTS: Final = 4
 
 class Owner(Protocol):
     """What this module needs of the driver."""
+
+    @property
+    def config(self) -> Config:
+        """The present settings."""
+        ...
 
     @property
     def cache(self) -> LogCache:
@@ -107,6 +114,26 @@ class Outbound:
         self.failed_disks = self._reachability.failed_disks
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
+        self._leader_watch: LeaderWatch | None = None
+        if isinstance(transport, SocketTransport):
+            self._leader_watch = LeaderWatch(
+                core, transport, lambda: owner.config, owner.now_ns, owner.wake
+            )
+        self._watched: tuple[Leader, Term] | None = None
+        self._watch_task: asyncio.Task[None] | None = None
+
+    def sync_leader_watch(self) -> None:
+        """Watch the leader's host while this server follows it, and could replace it early."""
+        core, leader = self._core, self._owner.leader
+        wanted = (leader, core.term) if leader is not None and core.watches_leader else None
+        if self._leader_watch is None or wanted == self._watched:
+            return
+        if self._watch_task is not None:
+            self._watch_task.cancel()
+        self._watched = wanted
+        self._watch_task = None
+        if wanted is not None:
+            self._watch_task = self._spawn(self._leader_watch.run(wanted[0]))
 
     def sync_senders(self) -> None:
         """Have one `PeerSender` for each other member while this server leads, otherwise none."""
@@ -306,10 +333,11 @@ class Outbound:
             self._core.responses.on_leader_probe(peer, alive, self._owner.now_ns())
             self._owner.wake()
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task: asyncio.Task[None] = start_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
+        return task
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)

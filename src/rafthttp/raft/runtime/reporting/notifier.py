@@ -51,6 +51,7 @@ _WORDS: Final = {
     RoleCause.NOT_ELECTED: "it cannot be elected now",
     RoleCause.NO_LEADER: "{silence}",
     RoleCause.LEADER_GONE: "its leader {peer} closed its connections and cannot be dialled",
+    RoleCause.LEADER_VANISHED: "the host of its leader {peer} no longer answers",
     RoleCause.TOLD_TO_CAMPAIGN: "its leader {peer} handed over",
     RoleCause.SHUTDOWN: "it was shut down",
 }

@@ -30,5 +30,5 @@ def test_the_others_elect_a_leader_and_the_vanished_one_returns(make_cluster, sh
         cluster.wait_leader(others).apply(command("after"))
         network.heal()
 
-        assert cluster.wait_converged()["count"] == 2
+        assert cluster.wait_converged()["applied"] == 2
         cluster.assert_logs_equal()

@@ -124,9 +124,12 @@ async def test_each_fault_is_found_and_only_its_member_may_stop(tmp_path):
 
             await leader.wait_for_overview(names_the_fault)
         await faulty.wait_for_overview(lambda seen: seen.headline == f"{name} is not healthy")
-        metrics = leader.metrics()
-        assert metrics["raft_tls_failing_peers",] == 1
-        assert metrics["raft_autopilot_failure_tolerance",] == 0
+
+        def counts_the_fault():
+            metrics = leader.metrics()
+            return metrics["raft_tls_failing_peers",], metrics["raft_autopilot_failure_tolerance",]
+
+        await until(lambda: counts_the_fault() == (1, 0))
         assert faulty.metrics()["raft_can_serve",] == 1
 
 

@@ -62,7 +62,7 @@ def _stand_in_or_copy(
     holder: _Source, use: Use, get: Callable[[_Source, Any], _Source], key: Any
 ) -> Any:
     moment, value, is_own = source = get(holder, key)
-    kind = type(value)
+    kind: Any = type(value)
     if kind in CONSTANT or use is Use.ANY:
         return source.own(value)
     if not is_own and id(value) in moment.copies:  # the reader may have changed that

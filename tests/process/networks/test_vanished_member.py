@@ -23,7 +23,7 @@ def test_a_client_waits_for_a_member_that_is_only_busy(tmp_path, round_trip_ms):
         assert measure_busy_follower(site, 1.5, round_trip_ms) > 1.3
 
 
-@pytest.mark.parametrize("is_leader", [False])
+@pytest.mark.parametrize("is_leader", [False, True])
 def test_calls_resume_before_the_time_of_an_attempt_is_over(tmp_path, is_leader):
     with open_site(tmp_path) as site:
         pauses = measure_pauses(site, is_leader=is_leader)

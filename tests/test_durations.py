@@ -250,6 +250,8 @@ async def test_a_duration_may_be_a_timedelta_or_a_text(name, parameter, tmp_path
         if method:
             function = getattr(await owner_of(owner, method, nobody, stack), method)
         known = required_arguments(nobody)
+        if name == "Node.backup":  # its `path` is that of a file
+            known["path"] = tmp_path / "backup.tar.gz"
         required = {
             one.name: known[one.name]
             for one in inspect.signature(function).parameters.values()

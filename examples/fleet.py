@@ -95,7 +95,7 @@ async def enrol(request: web.Request) -> web.Response:
     is_known = digest in (await node.read()).tokens  # so that a stranger cannot fill the log
     if not (is_known and await node.call(Fleet.redeem, digest)):
         raise web.HTTPForbidden(reason="The token is wrong, used or expired")
-    members = [server.address for server in node.raft.get_configuration().configuration]
+    members = [server.address for server in node.raft.get_configuration().configuration.voters]
     files = {name: (home / name).read_text() for name in SHARED_FILES}
     return web.json_response({"members": members, **files})
 
@@ -205,4 +205,4 @@ setup(app, node)
 app.cleanup_ctx.append(serve_control)
 host, _, port = address.rpartition(":")
 tls = TLSFiles(cert=home / "cert.pem", key=home / "key.pem")
-web.run_app(app, host=host.strip("[]"), port=int(port), ssl_context=tls.server)
+web.run_app(app, host=host.strip("[]"), port=int(port), backlog=2048, ssl_context=tls.server)

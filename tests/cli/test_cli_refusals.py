@@ -45,6 +45,7 @@ def overview(leader):
 )
 def test_a_removal_needs_a_leader_a_member_and_a_quorum_afterwards(leader, name, says, code):
     _check_removal(overview("n1"), "n3")
+    _check_removal(overview("n1"), "n2", force=True)
     with pytest.raises(CommandFailedError, match=says) as raised:
         _check_removal(overview(leader), name)
     assert raised.value.code == code

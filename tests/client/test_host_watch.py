@@ -206,3 +206,13 @@ async def test_the_clients_of_a_process_share_their_knocks(network):
         await asyncio.sleep(0.8)
         assert [len(client.left_at) for client in clients] == [1, 1, 1]
         await waiting
+
+
+@in_virtual_time
+async def test_no_knock_is_made_while_calls_on_other_streams_get_answers(network):
+    async with connected(network) as client:
+        waiting = asyncio.create_task(client.wait_for_response(5))
+        while not waiting.done():
+            client.pool.answered_at = now()  # as `Pool.give_back` does
+            await asyncio.sleep(0.1)
+        assert network.knock_count == 0

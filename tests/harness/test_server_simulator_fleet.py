@@ -97,3 +97,19 @@ def test_a_voter_whose_disk_hangs_is_replaced_although_it_answers():
         await fleet.expect_replacement([sick])
 
     run_with_four_members(scenario)
+
+
+@pytest.mark.wide
+def test_a_member_that_has_left_and_joined_again_can_get_a_vote():
+    async def scenario(fleet, leader):
+        (returning,) = fleet.nonvoters
+        await fleet.run_in(returning, returning.node.leave())
+        fleet.kill(returning)
+        returning.wipe()
+        assert await fleet.settle() is leader
+        dead = next(host for host in fleet.voters if host is not leader)
+        fleet.kill(dead)
+        await fleet.expect_replacement([dead])
+        assert returning in fleet.voters
+
+    run_with_four_members(scenario)

@@ -33,7 +33,7 @@ async def begin_other_cluster(cluster: MemoryCluster, size: int) -> list[Raft]:
 
 async def assert_refused(leader: Raft, other: Raft) -> None:
     before = leader.get_configuration()
-    for add in (leader.add_voter, leader.add_staging):
+    for add in (leader.add_voter, leader.add_staging, leader.add_nonvoter):
         with pytest.raises(ConfigurationChangeError, match=r"another cluster\. Stop it, move"):
             await add(other.id, other.address, timeout=5)
     assert leader.get_configuration() == before
@@ -106,3 +106,18 @@ async def test_the_founder_returns_after_all_members_were_replaced(
         await until(lambda: founder.leader_with_id() is None)
         await leader.add_voter(founder.id, founder.address, timeout=5)
         assert await leader.apply(b"third") == 3
+
+
+@in_virtual_time
+async def test_the_other_cluster_may_have_a_member_with_the_id_of_the_leader() -> None:
+    async with MemoryCluster(1, config=COMPACTING) as cluster:
+        leader = await cluster.leader()
+        await leader.apply(b"ours")
+        others = await begin_other_cluster(cluster, 3)
+        await others[0].add_nonvoter(leader.id, cluster.address(ServerID("elsewhere")))
+        await others[0].apply(b"theirs")
+        await until(lambda: all(raft.applied_index == others[0].last_index for raft in others))
+        for raft in (leader, *others):
+            await raft.snapshot()  # so that no entry shows the difference
+        for other in others:
+            await assert_refused(leader, other)

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import cast
+from unittest import mock
 
 import pytest
 
@@ -228,6 +229,27 @@ async def test_a_second_voter_that_starts_late_elects_the_first(
         await (await cluster.leader()).apply(b"together")
         await cluster.converged()
         assert recorded(cluster, N2) == [b"alone", b"together"]
+
+
+@in_virtual_time
+async def test_a_first_voter_that_misses_a_third_one_gets_no_vote_of_an_empty_second_one() -> None:
+    async with MemoryCluster(1) as cluster:
+        first = await cluster.leader()
+        for name in (N2, N3):
+            await cluster.start(name)
+        await first.add_voter(N2, cluster.address(N2))
+        store = cluster.stores[N1]
+        with mock.patch.object(store, "write"):  # a loss of power takes the next entries
+            await first.add_voter(N3, cluster.address(N3))
+            with mock.patch.object(store, "set"):
+                await cluster.stop(N1)
+        await (await cluster.leader(among=[N2, N3])).apply(b"acknowledged")
+        await cluster.stop(N3)
+        await lose_disk(cluster, N2)
+
+        for name in (N1, N2):
+            await cluster.start(name)
+        await assert_no_leader(cluster)
 
 
 @in_virtual_time

@@ -8,7 +8,8 @@ A needless change of member is worse than a slow one. So all of this must happen
 4. The host does not answer a second knock, which is the longer the slower that greeting was.
 
 The watch only breaks connections. So each attempt knows as always whether its request has left, and
-`Sender` repeats it under the same number. A quick call costs the watch no timer and no task.
+`Sender` repeats it under the same number. One task looks at all attempts of a member, so a quick
+call needs no timer of its own.
 """
 
 from __future__ import annotations

@@ -41,6 +41,8 @@ from rafthttp.raft.types import (
 )
 
 # For a dial and one reply if the caller sets no timeout; as in `NetworkTransport`.
+_BRIEF_DIAL_SECONDS: Final = 0.5
+"""For a server that need not run yet."""
 _DIAL_SECONDS: Final = 10.0
 # Usually nothing answers at the old address of a member that has moved.
 _OLD_ADDRESS_SECONDS: Final = 1.0
@@ -73,6 +75,7 @@ class Members:
         timeout: Duration | None,
         newcomer: ServerID | None = None,
         *,
+        nonvoter: Server | None = None,
         force: bool = False,
     ) -> Index:
         """Commit a change, or have a quorum confirm that no entry is needed.
@@ -82,6 +85,7 @@ class Members:
             prev_index: as for `Raft.add_voter`.
             timeout: for the whole change.
             newcomer: the id of a server that has to answer at its new address first.
+            nonvoter: a server that need not run yet, but is checked if it does.
             force: skip the check for a working majority. `check` gets it, too.
         """
         deadline = self._calls.begin(timeout)
@@ -99,6 +103,10 @@ class Members:
                     await self._check_answers(server, deadline)
                 if server is not None and server.id != self._id:
                     await self.cluster_check.ask(server, self._seconds_to_dial(deadline) / 2)
+            elif nonvoter is not None and nonvoter.id != self._id:
+                change(core.configuration)  # it refuses an invalid id or address
+                seconds = min(self._seconds_to_dial(deadline), _BRIEF_DIAL_SECONDS)
+                await self.cluster_check.ask(nonvoter, seconds)
             await self._wait_for_snapshot(change, deadline)
             await self._wait_checked(change, prev_index, deadline, force=force)
             if prev_index and prev_index != core.configuration_index:
@@ -207,6 +215,9 @@ class Members:
                 await self._calls.before(
                     self.check(leaving, force), deadline, "the copies were not compared in time"
                 )
+            if len(core.configuration.voters) == 2:  # `shown_log_end` has the reason
+                storing = self._driver.stored_commit.store()
+                await self._calls.before(storing, deadline, "this server's disk is too slow")
             checked = latest
 
     async def _check_majority(self, changed: Configuration, deadline: float | None) -> None:

@@ -1,6 +1,6 @@
 """Keep enough spare streams (`http/outgoing/spares.py`) for one change of leader.
 
-A member process keeps them to all members. Any other node keeps them to distant members: a new
+A member process keeps them to all its partners. Any other node keeps them to distant ones: a new
 stream takes up to nine round trips, and a change of leader needs three in a row.
 """
 
@@ -13,6 +13,7 @@ from typing import Final
 
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.streams.call_frames import QUERY
+from rafthttp.member.links.partners import list_partners
 from rafthttp.member.links.trials import LinkTrials, Trial
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Server, ServerAddress
@@ -54,7 +55,7 @@ class SpareStreams:
         self._is_distant: dict[Server, bool | None] = {}
 
     async def keep_to_all(self, tasks: BackgroundTasks) -> None:
-        """Keep streams to every member, until cancelled."""
+        """Keep streams to every partner, until cancelled."""
         while True:
             self._keep(self._list_others(), tasks)
             await asyncio.sleep(_REFILL_SECONDS)
@@ -82,8 +83,8 @@ class SpareStreams:
         return True
 
     def _list_others(self) -> list[Server]:
-        members = self._raft.get_configuration().configuration.servers if self._is_member() else ()
-        return [member for member in members if member.id != self._raft.id]
+        configuration = self._raft.get_configuration().configuration
+        return list_partners(configuration, self._raft.id) if self._is_member() else []
 
     def _keep(self, members: Iterable[Server], tasks: BackgroundTasks) -> None:
         counts: dict[StreamTarget, int] = {}

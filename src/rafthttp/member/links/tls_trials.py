@@ -21,6 +21,7 @@ import msgspec
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.outgoing.dial import UnconfirmedCloseError, is_alert
+from rafthttp.member.links.partners import list_partners
 from rafthttp.member.links.trials import LINKS
 from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError
 from rafthttp.raft.raft import Raft
@@ -141,9 +142,10 @@ class TlsTrials:
     def _start_trials(self) -> list[asyncio.Task[None]]:
         """Return the trials in progress, after starting those that are due."""
         now = time.monotonic()
-        if now - self._began_at > _SHARED_SECONDS:
+        if now - self._began_at > _SHARED_SECONDS and not self._is_closed:
             self._began_at = now
-            others = {member.id: member for member in self._list_others()}
+            partners = list_partners(self._raft.get_configuration().configuration, self._raft.id)
+            others = {member.id: member for member in partners}
             self._links = {name: link for name, link in self._links.items() if name in others}
             for member in others.values():
                 if member.id not in self._trials:

@@ -217,7 +217,10 @@ class Backups:
         """Return the next piece of an open snapshot, and close that after the last one."""
         backup = self._open_backups.pop(key, None)  # nothing closes it while a thread reads
         if backup is None:
-            raise SnapshotError("this member has restarted, or has given the backup up: try again")
+            raise SnapshotError(
+                "this member has restarted, or has given the backup up, as it does if more than"
+                f" {_OPEN_MAX} run at once: try again"
+            )
         backup.expiry.cancel()
         remaining_bytes = 0
         try:
@@ -225,6 +228,8 @@ class Backups:
             if not piece:
                 raise SnapshotError("the snapshot is cut short: ask another member")
             remaining_bytes = backup.remaining_bytes - len(piece)
+        except OSError as error:
+            raise SnapshotError(f"cannot read the snapshot: {error}") from error
         finally:
             self._keep_or_close(key, backup.file, remaining_bytes)
         return piece

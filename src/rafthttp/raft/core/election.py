@@ -187,7 +187,9 @@ def shown_log_end(server: ServerState) -> LogPosition:
 
     So until that change is committed, every other attempt shows the log as in a first election.
     The blank server cannot have forgotten an entry that this one lacks, because each majority
-    includes this one. A voter that has a log refuses more often then, which is always safe.
+    includes this one. Only a further change could end that. Before it, this server has stored the
+    commit as the leader (`Members`), or an entry of a later term as a follower. A voter that has a
+    log refuses more often then, which is always safe.
     """
     if server.hides_log and is_adding_second_voter(server):
         return FIRST_ENTRY
@@ -198,7 +200,8 @@ def is_adding_second_voter(server: ServerState) -> bool:
     """Return whether this server was the only voter, until a change that is not committed."""
     members = server.members
     was_alone = [voter.id for voter in members.committed.voters] == [server.local_id]
-    return was_alone and len(members.voters) == 2
+    is_same_term = server.log.term_at(members.latest_index) == server.log.last_term
+    return was_alone and is_same_term and len(members.voters) == 2
 
 
 def is_outsider(

@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Persist
-from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.errors import Outcome, RaftHttpError, StorageFailedError
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.log.disk import DiskQueue
 from rafthttp.raft.runtime.log.stored_state import (
@@ -92,6 +92,15 @@ class StoredCommit:
         self._is_busy = True
         if self._idle_write is None and self.values is not None:
             self._idle_write = start_task(self._write_when_idle())
+
+    async def store(self) -> None:
+        """Store the commit index now."""
+        try:
+            await self._disk.call(self._log_store.set, {COMMITTED: self._encode()})
+        except Exception as error:
+            self._on_failed(0, error)
+            text = f"the disk of this server failed: {error}. Repair it and restart the server"
+            raise StorageFailedError(text, outcome=Outcome.DEFINITE) from error
 
     async def close(self) -> None:
         """Store the final commit index. Idempotent."""

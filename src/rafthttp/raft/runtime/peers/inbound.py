@@ -55,7 +55,7 @@ from rafthttp.raft.wire.records import (
 _log = logging.getLogger("rafthttp.raft")
 
 _REFUSED_MAX: Final = 64
-"""How many refused servers are kept; a cluster has fewer members."""
+"""How many refused servers are kept."""
 
 _BLANK_SECONDS: Final = 5.0
 """A server without data warns once candidates have asked it for so long."""
@@ -228,8 +228,9 @@ class Inbound:
         if self._core.is_blank and request.last_log_index > 1 and self._log_limit.allow():
             _log.warning(
                 "%s does not vote for %s: it has no data, and may have lost entries that the"
-                " candidate lacks. Start the other voters. If this server has never been a member,"
-                " Raft.readmit(LogPosition(1, 1)) lets it vote.",
+                " candidate lacks. Start the other voters. If none with more data can return, call"
+                " Raft.readmit(LogPosition(1, 1)) here: then it votes, and what only it had is"
+                " lost.",
                 self._header.id,
                 request.header.id,
             )

@@ -45,6 +45,7 @@ from rafthttp.raft import (
     Transport,
 )
 from rafthttp.raft.transport.memory import MemoryStreamLayer
+from rafthttp.raft.transport.protocols import SocketTransport
 from rafthttp.testing import Cluster, TestCluster, enqueued
 
 PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.testing")
@@ -57,6 +58,7 @@ SEAMS = {
     f"{name}.{method}"
     for protocol, names in {
         Transport: ("Transport", "NetworkTransport", "InmemTransport"),
+        SocketTransport: ("NetworkTransport", "InmemTransport"),
         StreamLayer: ("StreamLayer", "TCPStreamLayer", "Layer"),
     }.items()
     for name in names

@@ -30,7 +30,10 @@ from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import SessionRequest
 
 SNAPSHOT = Path(__file__).with_name("cluster.snapshot")
-QUESTION = b'{"seconds": null, "to": null, "must_be_ready": false, "commands": 0, "failures": {}, '
+QUESTION = (
+    b'{"seconds": null, "to": null, "must_be_ready": false, "commands": 0, "failures": {}, '
+    b'"subject": "", "force": false, "stale": false, '
+)
 
 
 def snapshot_of(fsm):

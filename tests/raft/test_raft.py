@@ -162,7 +162,7 @@ async def test_a_change_of_members_that_times_out_after_its_proposal_is_unknown(
         leader = await cluster.leader()
         await leader.barrier()
         with pytest.raises(TimedOutError) as caught:
-            await leader.remove_server(cluster.ids[0], timeout=1e-9)
+            await leader.remove_server(cluster.ids[0], force=True, timeout=1e-9)
         assert caught.value.outcome is Outcome.UNKNOWN
 
 

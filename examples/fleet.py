@@ -95,9 +95,9 @@ async def enrol(request: web.Request) -> web.Response:
     is_known = digest in (await node.read()).tokens  # so that a stranger cannot fill the log
     if not (is_known and await node.call(Fleet.redeem, digest)):
         raise web.HTTPForbidden(reason="The token is wrong, used or expired")
-    members = [server.address for server in node.raft.get_configuration().configuration.voters]
+    voters = [server.address for server in node.raft.get_configuration().configuration.voters]
     files = {name: (home / name).read_text() for name in SHARED_FILES}
-    return web.json_response({"members": members, **files})
+    return web.json_response({"members": voters, **files})
 
 
 control = web.RouteTableDef()  # for the operator, on a socket in the daemon's private directory
@@ -188,12 +188,16 @@ elif arguments.first_step == "join":
     except (aiohttp.ClientError, ValueError) as error:
         sys.exit(f"cannot join with this token: {type(error).__name__}: {error}")
 
+members = (home / "members").read_text().strip().split(",")
+if members == [address] and not arguments.first_step and not any(home.glob("data/*")):
+    sys.exit(f"without its data, {home} would found a second fleet: move it aside, and `join`")
+
 node = Node(
     Fleet,
     id=home.name,
     address=address,
-    members=(home / "members").read_text().strip().split(","),
-    data_dir=home / "data",
+    members=members,
+    data_dir=home.resolve() / "data",
     secret_file=home / "secret",
     dial=dial_tls(TLSFiles(ca=home / "cert.pem"), server_hostname="fleet"),
     scheme="https",

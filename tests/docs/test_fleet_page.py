@@ -77,6 +77,10 @@ def test_a_fleet_grows_replaces_a_voter_and_takes_its_founder_back_after_a_lost_
         wait_until(lambda: "green" in ask(reader, "n1", "GET", "/settings"), "n1 serves again")
 
         reader.servers[-1].close()
+        shutil.rmtree(reader.home / "n1/data")
+        refused = reader.start("python fleet.py n1 127.0.0.1:8001")
+        assert refused.wait(TIMEOUT_SECONDS) == 1
+        assert "would found a second fleet" in refused.output()
         shutil.rmtree(reader.home / "n1")
         refused = reader.start("python fleet.py n1 127.0.0.1:8001")
         assert refused.wait(TIMEOUT_SECONDS) == 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 from collections.abc import Generator
@@ -54,6 +55,8 @@ def replacing(path: Path) -> Generator[BinaryIO]:
     # With a link, any user who can write to the directory could choose the replaced file.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         raise FileExistsError(f"{path} is not a regular file")
+    if not path.parent.is_dir():
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path.parent))
     # On Windows, `mkstemp` tries billions of names in a directory that this user cannot write to.
     partial = path.with_name(f"{path.name}.{secrets.token_hex(4)}.partial")
     descriptor = open_file(partial, NEW_FILE)

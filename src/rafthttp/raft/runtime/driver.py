@@ -118,6 +118,8 @@ class Driver:
         self._collections = collections
         self._expected_pause_ns = 0
         self._expects_pause_until_ns = 0
+        self._command_ns = 0
+        self._expects_command_until_ns = 0
         self.core = Consensus(
             core_config(config), state, rng or random.SystemRandom(), self.now_ns()
         )
@@ -334,12 +336,11 @@ class Driver:
         self.wake()
 
     def _expect_same_command(self, seconds: float) -> None:
-        """Allow for the other servers to apply a command that has blocked this one for so long."""
-        left_seconds = (self._expects_pause_until_ns - self.now_ns()) / 1e9
-        expected_seconds = self._expected_pause_ns / 1e9 if left_seconds > 0 else 0.0
+        """Allow for the other servers to apply a command that has blocked this server for so long."""
+        self._command_ns = int(seconds * 1e9)
         # The clock of the event loop may not have advanced during the command.
         within_seconds = 3 * seconds + self.config.heartbeat_timeout
-        self.expect_pauses(max(seconds, expected_seconds), max(within_seconds, left_seconds))
+        self._expects_command_until_ns = self.now_ns() + int(within_seconds * 1e9)
 
     # -- a turn
 
@@ -351,6 +352,11 @@ class Driver:
             self._reads.begin_turn()
             now = self.now_ns()
             expected_ns = self._expected_pause_ns if now < self._expects_pause_until_ns else 0
+            if now < self._expects_command_until_ns:
+                # The core waits four times as long. That is too much for a follower, which may be
+                # a former leader that was only stopped in the middle of a short command.
+                is_leader = self.core.state is State.LEADER
+                expected_ns = max(expected_ns, self._command_ns // (1 if is_leader else 4))
             self.core.on_collected(max(self._collections.last_ns, expected_ns))
             paused_ns = self.loop_watch.look(now)
             if paused_ns:

@@ -336,7 +336,7 @@ class Driver:
         self.wake()
 
     def _expect_same_command(self, seconds: float) -> None:
-        """Allow for the other servers to apply a command that has blocked this server for so long."""
+        """Allow for the other servers to apply a command that has blocked this one so long."""
         self._command_ns = int(seconds * 1e9)
         # The clock of the event loop may not have advanced during the command.
         within_seconds = 3 * seconds + self.config.heartbeat_timeout

@@ -114,7 +114,7 @@ def time_failover(seed: int, failure: str) -> float:
 
 async def _leader_pauses(hosts: LinkedHosts, rng: random.Random) -> None:
     for _ in range(int(_TROUBLE_SECONDS / 2)):
-        _stand_still(hosts, _find_leader(hosts), rng.uniform(0.2, 0.6))
+        _stand_still(hosts, _find_leader(hosts), rng.uniform(0.4, 0.8))
         await hosts.wait(2)
 
 

@@ -166,7 +166,11 @@ async def _server_dies(hosts: SickHosts, leader: SickHost) -> None:
     is_silent = hosts.rng.random() < 0.7
     for host in dying:
         host.crash(silent=is_silent)
-    await hosts.stay_ready([host for host in hosts.all if host not in dying], 8)
+    survivors = [host for host in hosts.all if host not in dying]
+    if leader in dying and hosts.rng.random() < 0.5:  # the votes take long, and so the election
+        for host in survivors:
+            host.disk.hung_until = hosts.loop.now + 3
+    await hosts.stay_ready(survivors, 8)
 
 
 async def _quorum_dies(hosts: SickHosts, _leader: SickHost) -> None:

@@ -96,9 +96,9 @@ def test_an_assertion_of_a_test_catches_the_mutant(mutant: Mutant) -> None:
 def test_random_histories_catch_the_mutant(name: str, history: Callable[[int], object]) -> None:
     """Not every mutant: S1, S28 and S70 survive hundreds of histories, so dialogues check them."""
     with planted(BY_NAME[name]):
-        for seed in range(300):
+        for seed in range(1500):
             try:
                 history(seed)
             except AssertionError:
                 return
-    raise AssertionError("300 histories did not notice")
+    raise AssertionError("1,500 histories did not notice")

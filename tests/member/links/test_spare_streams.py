@@ -5,13 +5,14 @@ from unittest import mock
 
 from rafthttp.member.links import spare_streams
 from rafthttp.member.links.trials import TrialAnswer
+from rafthttp.raft.types import Configuration, Server
 
 
 async def test_the_streams_follow_a_member_that_starts_late_moves_away_and_comes_back(monkeypatch):
     monkeypatch.setattr(spare_streams, "_PAUSE_SECONDS", 0)
     monkeypatch.setattr(spare_streams, "_ROUNDS_PER_MEASUREMENT", 2)
     raft = mock.Mock()
-    raft.get_configuration().configuration.servers = [mock.Mock()]
+    raft.get_configuration().configuration = Configuration((Server("n2", "n2:1"),))
     trials = mock.AsyncMock()
     rounds = asyncio.Queue()
     spares = mock.Mock(keep=lambda counts, _: rounds.put_nowait(bool(counts)))

@@ -109,7 +109,7 @@ def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
     tried = []
 
     def try_seeds():
-        for seed in range(60, 120):  # about one history in sixty has the case
+        for seed in range(85, 145):  # about one history in sixty has the case
             tried.append(seed)
             simulate_site(seed, plan)
 

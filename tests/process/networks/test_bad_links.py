@@ -62,7 +62,7 @@ def test_the_cache_fails_over_while_look_ups_are_slow(tmp_path):
 )
 def test_a_leader_that_pauses_is_not_taken_for_a_vanished_host(tmp_path, scenario):
     with open_site(tmp_path) as site:
-        assert scenario(site).false_count == 0
+        assert scenario(site) == 0
 
 
 def test_a_worker_behind_a_slow_link_runs_each_large_task_once(tmp_path):

@@ -49,68 +49,72 @@ plugins:
             show_bases: false
             show_source: false
 
-# The decisions (docs/adr) are not listed. The design page links to them.
+# The pages for contributors stay in the repository, and are not listed.
 nav:
   - Home: index.md
   - Start:
-      - install.md
-      - tutorial/application.md
-      - tutorial/celery.md
-      - tutorial/django.md
-      - tutorial/flask.md
-      - explanation/guarantees.md
-      - explanation/alternatives.md
+      - start/install.md
+      - start/fastapi.md
+      - start/django.md
+      - start/celery.md
+      - start/guarantees.md
+      - start/alternatives.md
+  - State:
+      - state/shared-state.md
+      - state/values.md
+      - state/clients.md
+      - state/errors.md
+      - state/testing.md
+  - Changes:
+      - changes/change-your-state.md
+      - changes/deploy-a-change.md
+  - Features:
+      - features/locks.md
+      - features/jobs.md
+      - features/tasks.md
+      - features/broadcasts.md
   - Replace Redis:
-      - how-to/building/coming-from-redis.md
-      - how-to/building/use-celery.md
-      - how-to/building/run-celery-beat.md
-      - how-to/building/use-the-cache.md
-      - how-to/building/use-django-tasks.md
-      - how-to/building/use-channels.md
-  - Build:
-      - how-to/building/which-object.md
-      - how-to/building/share-state.md
-      - how-to/building/use-a-database.md
-      - how-to/building/take-a-lock.md
-      - how-to/building/use-a-client.md
-      - how-to/building/write-a-daemon.md
-      - how-to/building/build-a-fleet.md
-      - how-to/building/choose-background-work.md
-      - how-to/building/run-a-job.md
-      - how-to/building/run-a-task.md
-      - how-to/building/broadcast.md
-      - how-to/building/retry-safely.md
-      - how-to/building/test-your-application.md
-      - how-to/building/look-at-the-state.md
-      - how-to/building/release-a-change.md
+      - redis/moving.md
+      - redis/celery.md
+      - redis/cache.md
+      - redis/django-tasks.md
+      - redis/channels.md
+      - redis/connections.md
+  - Processes:
+      - processes/run-a-member.md
+      - processes/web-servers.md
+      - processes/fleet.md
+      - processes/your-process.md
+  - Deploy:
+      - deploy/checklist.md
+      - deploy/systemd.md
+      - deploy/compose.md
+      - deploy/kubernetes.md
+      - deploy/tls.md
+      - deploy/regions.md
   - Operate:
-      - how-to/operating/production.md
-      - Set up:
-          - how-to/operating/run-the-member.md
-          - how-to/operating/run-your-node.md
-          - how-to/operating/systemd.md
-          - how-to/operating/compose.md
-          - how-to/operating/kubernetes.md
-          - how-to/operating/gunicorn.md
-          - how-to/operating/tls.md
-          - how-to/operating/zones-and-regions.md
-      - Run:
-          - how-to/operating/back-up.md
-          - how-to/operating/monitor.md
-          - how-to/operating/sentry.md
-          - how-to/operating/traces.md
-          - how-to/operating/queues.md
-          - how-to/operating/deploy-a-migration.md
-          - how-to/operating/upgrade.md
-          - how-to/operating/change-servers.md
-      - Repair:
-          - how-to/operating/troubleshoot.md
-          - how-to/operating/repair-a-copy.md
-          - how-to/operating/recover.md
-          - how-to/operating/kubernetes-tls.md
-          - how-to/operating/kubernetes-repair.md
-  - Reference:
+      - operate/monitor.md
+      - operate/metrics.md
+      - operate/backups.md
+      - operate/erase.md
+      - operate/members.md
+      - operate/repair.md
+      - operate/troubleshoot.md
+      - upgrade.md
+  - Embed:
+      - embed/raft.md
+      - embed/state-machines.md
+      - embed/state-on-disk.md
+      - embed/go.md
+      - embed/key-value.md
+  - Look up:
+      - reference/settings.md
+      - reference/commands.md
+      - reference/limits.md
       - reference/glossary.md
+      - reference/formats.md
+      - performance.md
+      - reliability.md
       - Python API:
           - Overview: reference/public-names.md
           - api/rafthttp.md
@@ -126,75 +130,3 @@ nav:
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md
-      - Applications:
-          - reference/errors.md
-          - reference/timeouts.md
-          - reference/limits.md
-          - reference/adapters.md
-          - reference/celery.md
-          - reference/cache.md
-          - reference/queues.md
-          - reference/locks-and-jobs.md
-          - reference/state-machines.md
-          - reference/values.md
-          - reference/workers.md
-          - reference/servers.md
-          - reference/your-process.md
-      - Operations:
-          - reference/environment.md
-          - Command line: reference/command-line.md
-          - reference/member-command.md
-          - reference/deployment.md
-          - reference/chart.md
-          - how-to/operating/kubernetes-manifests.md
-          - how-to/operating/autopilot.md
-          - reference/dashboard.md
-          - reference/metrics-and-logs.md
-          - reference/traces.md
-          - reference/repairs.md
-          - reference/formats.md
-      - Explanations:
-          - explanation/raft.md
-          - explanation/reads.md
-          - explanation/snapshots.md
-          - explanation/how-a-node-joins.md
-          - explanation/how-an-upgrade-becomes-a-stream.md
-          - explanation/threat-model.md
-          - performance.md
-          - reliability.md
-  - Embed Raft:
-      - how-to/extending/use-the-parts.md
-      - how-to/extending/write-a-state-machine.md
-      - how-to/extending/keep-the-state-on-disk.md
-      - how-to/extending/test-your-state-machine.md
-      - how-to/extending/write-a-log-store.md
-      - reference/state-on-disk.md
-      - With Go:
-          - how-to/extending/go-members.md
-          - how-to/extending/join-another-cluster.md
-          - reference/go-names.md
-      - The key-value service:
-          - tutorial/cluster.md
-          - how-to/key-value/run.md
-          - how-to/key-value/deploy.md
-          - HTTP API: reference/key-value-api.md
-  - Contribute:
-      - repository/CONTRIBUTING.md
-      - design.md
-      - internals/flows.md
-      - internals/glossary.md
-      - internals/recipes.md
-      - internals/checks.md
-      - internals/writing-tests.md
-      - internals/releasing.md
-      - internals/formats.md
-      - Sessions of commands: internals/sessions.md
-      - internals/cache.md
-      - internals/queues.md
-      - internals/local-socket.md
-      - internals/tasks.md
-      - internals/simulations.md
-      - internals/deployment-tests.md
-      - internals/defences.md
-      - scenarios.md
-      - repository/bench/results.md

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (docs/how-to/operating/monitor.md). Scrape each cluster as a job of its own.
+# Alert rules for Prometheus (docs/operate/monitor.md). Scrape each cluster as a job of its own.
 groups:
   - name: raft-http
     rules:

@@ -9,7 +9,7 @@ Write on one, and read on another:
     curl 127.0.0.1:8000/entries -H 'Idempotency-Key: 1' --json '[{"account": "ann", "cents": 5}]'
     curl 127.0.0.1:8001/balance?account=ann
 
-docs/how-to/extending/keep-the-state-on-disk.md explains the program.
+docs/embed/state-on-disk.md explains the program.
 """
 
 import asyncio

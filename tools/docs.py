@@ -36,7 +36,7 @@ _INTRODUCTIONS: Final = {
         "A [`Handler`][rafthttp.http.Handler] answers the other members at one path of your HTTP"
         " server. A [`Layer`][rafthttp.http.Layer] turns those requests into streams, and"
         " [`Raft`][rafthttp.raft.Raft] runs consensus on them."
-        " [The guide](../how-to/extending/use-the-parts.md) puts them together.\n\n"
+        " [The guide](../embed/raft.md) puts them together.\n\n"
     ),
 }
 _FIRST_OF_NODE: Final = (

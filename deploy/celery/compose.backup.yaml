@@ -1,4 +1,4 @@
-# Adds a backup at 03:00 UTC to compose.yaml. See docs/how-to/operating/back-up.md.
+# Adds a backup at 03:00 UTC to compose.yaml. See docs/operate/backups.md.
 
 services:
   backup:

@@ -1,6 +1,6 @@
 # One member without an application, a Celery worker and beat. Replace `tasks` by your application.
 # The application needs the setting broker_transport.
-# See docs/how-to/operating/compose.md.
+# See docs/deploy/compose.md.
 # Set COMPOSE_PROJECT_NAME before the first start: the volume is named after it.
 
 x-application: &application

@@ -1,6 +1,6 @@
 # Three members without an application, for the cache, locks, queues and broadcasts.
 # For your own application, change `image` and `command`.
-# See docs/how-to/operating/kubernetes-manifests.md.
+# See docs/deploy/kubernetes.md.
 # A test checks that this is what ../helm renders.
 apiVersion: apps/v1
 kind: StatefulSet

@@ -1,4 +1,4 @@
-# docs/reference/chart.md explains these values, and docs/how-to/operating/kubernetes.md has the steps.
+# docs/deploy/kubernetes.md explains these values, and docs/deploy/kubernetes.md has the steps.
 
 # Required. It needs `rafthttp` and `python3` in its PATH.
 image: ""

@@ -1,4 +1,4 @@
-# Three members of the key-value service. See docs/how-to/key-value/deploy.md.
+# Three members of the key-value service. See docs/embed/key-value.md.
 # For Celery, the cache or your own application, use ../celery/kubernetes.yaml.
 # A test checks that this is what ../helm renders.
 apiVersion: apps/v1

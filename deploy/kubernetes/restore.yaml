@@ -1,5 +1,5 @@
 # The volume of the first member, and a pod with it, for `rafthttp restore` or `rafthttp recover`.
-# Apply this only while that member is stopped: see docs/how-to/operating/kubernetes-manifests.md.
+# Apply this only while that member is stopped: see docs/deploy/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

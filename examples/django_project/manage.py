@@ -8,7 +8,7 @@ curl -X POST http://127.0.0.1:8000/tickets/A1
 python manage.py release A1
 python manage.py test
 
-For three hosts, see docs/tutorial/django.md.
+For three hosts, see docs/start/django.md.
 """
 
 import os

@@ -1,7 +1,7 @@
 """The state that all programs in this directory share: a counter of invoices.
 
 Each program writes an invoice under the same lock, so the file has them in the order of their
-numbers. See docs/how-to/building/use-a-client.md.
+numbers. See docs/state/clients.md.
 """
 
 from rafthttp import StateMachine, command, query

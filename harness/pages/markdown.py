@@ -92,7 +92,7 @@ def assert_shows(sample: str, output: str, *, numbers_vary: bool = True) -> None
 
 def assert_event_is_documented(record: logging.LogRecord) -> None:
     """Check a record's level, values and text against its row in the reference of log events."""
-    text = (ROOT / "docs/reference/metrics-and-logs.md").read_text("utf-8")
+    text = (ROOT / "docs/operate/metrics.md").read_text("utf-8")
     (row,) = re.findall(rf"^\| `{vars(record)['event']}` \|(.*)\|$", text, re.MULTILINE)
     level, names, example = (cell.strip(" `") for cell in row.split("|"))
     assert (level, names) == (record.levelname, ", ".join(vars(record)["values"]))

@@ -27,7 +27,7 @@ Kind = Literal["nginx", "haproxy"]
 
 # How long a worker that was replaced keeps its streams; they are cut at the end of it.
 _DRAIN: Final = "100ms"
-TEMPLATES: Final = Path(__file__).parents[2] / "docs" / "how-to" / "operating" / "proxies"
+TEMPLATES: Final = Path(__file__).parents[2] / "docs" / "deploy" / "proxies"
 
 _PLACEHOLDER: Final = re.compile(r"@([A-Z]+)@")
 _ACCEPTED: Final = re.compile(r"accepted a stream from \S+:(\d+)")
@@ -177,7 +177,7 @@ def _kind(template: str) -> Kind:
 def running_proxy(
     directory: Path, template: str, members: list[Upstream], **values: str
 ) -> Generator[Proxy]:
-    """Run a proxy with a configuration of `docs/how-to/operating/proxies` for each member."""
+    """Run a proxy with a configuration of `docs/deploy/proxies` for each member."""
     text = (TEMPLATES / template).read_text()
     proxy = Proxy(_kind(template), directory, text, members, {"IDLE": "1h", **values})
     try:

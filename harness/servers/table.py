@@ -1,4 +1,4 @@
-"""The web servers that tests serve the endpoint with: the table in docs/reference/servers.md.
+"""The web servers that tests serve the endpoint with: the table in docs/processes/web-servers.md.
 
 `SERVERS` is the only list. A new web server needs a row here and in that page; then
 `tests/http/servers/` runs it with both carriers, with and without TLS, and stops it.
@@ -166,4 +166,4 @@ SERVERS: Final[Mapping[str, WebServer]] = {
     "hypercorn": WebServer(command=_hypercorn_command),
     "granian": WebServer(command=_granian_command),
 }
-"""The web servers by the names in docs/reference/servers.md."""
+"""The web servers by the names in docs/processes/web-servers.md."""

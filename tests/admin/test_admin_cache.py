@@ -88,7 +88,7 @@ async def test_all_places_show_the_figures_and_the_name_as_text_and_no_value(cap
     assert b"secret" not in msgspec.json.encode(overview)
     gauges = {"keys": 2, "size_bytes": 414, "limit_bytes": 500}
     assert found == gauges | {"hits_total": 2, "misses_total": 1, "evictions_total": 1}
-    reference = (ROOT / "docs/reference/metrics-and-logs.md").read_text()
+    reference = (ROOT / "docs/operate/metrics.md").read_text()
     assert set(found) == set(re.findall(r"`raft_cache_(\w+)\{name}`", reference))
     assert [re.split("  +", line) for line in describe(msgspec.to_builtins(overview))][-2:] == [
         [ESCAPED, "2", "414 B", "500 B", "2", "1", "1"],

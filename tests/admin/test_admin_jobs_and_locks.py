@@ -22,7 +22,7 @@ from rafthttp.cli.commands.status import describe
 from rafthttp.features.jobs.status import JobStatus
 from rafthttp.features.locks import report
 
-REFERENCE = Path(__file__).parents[2] / "docs/reference/metrics-and-logs.md"
+REFERENCE = Path(__file__).parents[2] / "docs/operate/metrics.md"
 ODD = '<b>"a\\b"\nforged\x1b[2J\u202e'
 ESCAPED = r'<b>"a\b"\nforged\x1b[2J\u202e'
 LABEL = r'<b>"a\\b"\nforged\x1b[2J\u202e'

@@ -72,7 +72,7 @@ def test_a_message_is_hidden_and_readable_after_a_new_key_is_added(serializer_fo
 
 
 def test_the_reference_has_exactly_the_keys_of_the_layer():
-    assert set(rows("docs/reference/adapters.md", "Channels")) == {"hosts", "members", *DEFAULTS}
+    assert set(rows("docs/redis/moving.md", "Channels")) == {"hosts", "members", *DEFAULTS}
 
 
 @pytest.mark.slow

@@ -41,7 +41,7 @@ from rafthttp.contrib.opentelemetry import RaftHttpInstrumentor
 from rafthttp.features import tracing
 from rafthttp.features.queues import runner
 
-GUIDE = "docs/how-to/operating/traces.md"
+GUIDE = "docs/operate/metrics.md"
 PRIVATE = "private"
 """Every key, argument and value of these tests has this text."""
 

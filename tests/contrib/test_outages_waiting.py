@@ -1,4 +1,4 @@
-"""How long each kind of caller waits in each kind of outage (docs/reference/timeouts.md).
+"""How long each kind of caller waits in each kind of outage (docs/state/errors.md).
 
 The callers are real, with the default timeout of 10 s. The members are scripted, and an event loop
 in virtual time stands for the client's thread.

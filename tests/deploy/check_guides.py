@@ -17,13 +17,13 @@ from harness.guest.machine import Guest, commands_of
 from harness.guest.system import list_missing_requirements
 from harness.pages import block
 
-SYSTEMD = "docs/how-to/operating/systemd.md"
-BACKUP = "docs/how-to/operating/back-up.md"
-GUNICORN = "docs/how-to/operating/gunicorn.md"
-COMPOSE = "docs/how-to/operating/compose.md"
-KUBERNETES = "docs/how-to/operating/kubernetes.md"
-DEPLOYMENT = "docs/reference/deployment.md"
-KEY_VALUE = "docs/how-to/key-value/deploy.md"
+SYSTEMD = "docs/deploy/systemd.md"
+BACKUP = "docs/operate/backups.md"
+GUNICORN = "docs/deploy/systemd.md"
+COMPOSE = "docs/deploy/compose.md"
+KUBERNETES = "docs/deploy/kubernetes.md"
+DEPLOYMENT = "docs/deploy/systemd.md"
+KEY_VALUE = "docs/embed/key-value.md"
 
 APP = "/opt/rafthttp/app"
 ENVIRONMENT = "/etc/rafthttp/environment"

@@ -18,9 +18,9 @@ from harness.guest.system import list_missing_requirements
 from harness.pages import block
 from harness.pages.markdown import ROOT
 
-SYSTEMD = "docs/how-to/operating/systemd.md"
-KUBERNETES = "docs/how-to/operating/kubernetes.md"
-MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
+SYSTEMD = "docs/deploy/systemd.md"
+KUBERNETES = "docs/deploy/kubernetes.md"
+MANIFESTS = "docs/deploy/kubernetes.md"
 
 # The node has one processor and 4 GiB.
 VALUES = """

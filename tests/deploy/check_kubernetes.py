@@ -28,13 +28,13 @@ from harness.processes.program import Program
 from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER
 from rafthttp.version import VERSION
 
-CHART = "docs/how-to/operating/kubernetes.md"
-CHART_REFERENCE = "docs/reference/chart.md"
-CHART_TLS = "docs/how-to/operating/kubernetes-tls.md"
-TLS = "docs/how-to/operating/tls.md"
-REPAIR = "docs/how-to/operating/kubernetes-repair.md"
-MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
-KEY_VALUE = "docs/how-to/key-value/deploy.md"
+CHART = "docs/deploy/kubernetes.md"
+CHART_REFERENCE = "docs/deploy/kubernetes.md"
+CHART_TLS = "docs/deploy/kubernetes.md"
+TLS = "docs/deploy/tls.md"
+REPAIR = "docs/deploy/kubernetes.md"
+MANIFESTS = "docs/deploy/kubernetes.md"
+KEY_VALUE = "docs/embed/key-value.md"
 
 MANIFEST = "deploy/celery/kubernetes.yaml"
 KEY_VALUE_MANIFEST = "deploy/kubernetes/cluster.yaml"

@@ -14,9 +14,9 @@ from tools.helm import find_helm
 
 pytestmark = pytest.mark.slow
 
-GUIDE = "docs/how-to/operating/kubernetes.md"
-TLS_GUIDE = "docs/how-to/operating/kubernetes-tls.md"
-REPAIR = "docs/how-to/operating/kubernetes-repair.md"
+GUIDE = "docs/deploy/kubernetes.md"
+TLS_GUIDE = "docs/deploy/kubernetes.md"
+REPAIR = "docs/deploy/kubernetes.md"
 CHART = ROOT / "deploy/helm"
 IMAGE = "registry.example.com/rafthttp:1"
 OPTIONS = {
@@ -409,7 +409,7 @@ def test_the_reference_lists_exactly_the_values():
                 yield prefix + name
 
     (defaults,) = parse((CHART / "values.yaml").read_text())
-    section = (ROOT / "docs/reference/chart.md").read_text().split("\n## ")[2]
+    section = (ROOT / "docs/deploy/kubernetes.md").read_text().split("\n## ")[2]
     first_cells = " ".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))
     assert set(re.findall("`(.*?)`", first_cells)) == set(list_names(defaults))
 
@@ -420,7 +420,7 @@ def test_the_guides_name_only_objects_that_their_values_and_flags_render():
     for code in blocks(GUIDE, "yaml") + blocks(REPAIR, "yaml"):
         values |= parse(code)[0]
     commands = "".join(blocks(GUIDE, "console") + blocks(REPAIR, "console"))
-    commands += "".join(blocks("docs/reference/chart.md", "console"))
+    commands += "".join(blocks("docs/deploy/kubernetes.md", "console"))
     objects = {}
     for release, flags in re.findall(r"helm (?:install|upgrade) (\S+) deploy/helm (.*)", commands):
         flags = flags.replace("-f values.yaml", "").replace("--timeout 30m", "")

@@ -8,9 +8,9 @@ import pytest
 from harness.pages import ROOT, block
 from harness.processes.program import Program
 
-SYSTEMD = "docs/how-to/operating/systemd.md"
-DEPLOYMENT = "docs/reference/deployment.md"
-KEY_VALUE = "docs/how-to/key-value/deploy.md"
+SYSTEMD = "docs/deploy/systemd.md"
+DEPLOYMENT = "docs/deploy/systemd.md"
+KEY_VALUE = "docs/embed/key-value.md"
 DEPLOY = ROOT / "deploy"
 
 

@@ -10,12 +10,12 @@ from harness.pages.steps import start_on_hosts
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-BEAT = "docs/how-to/building/run-celery-beat.md"
-CELERY = "docs/how-to/building/use-celery.md"
-CHANNELS = "docs/how-to/building/use-channels.md"
-MOVE = "docs/how-to/building/coming-from-redis.md"
-TASKS = "docs/how-to/building/use-django-tasks.md"
-TUTORIAL = "docs/tutorial/celery.md"
+BEAT = "docs/redis/celery.md"
+CELERY = "docs/redis/celery.md"
+CHANNELS = "docs/redis/channels.md"
+MOVE = "docs/redis/moving.md"
+TASKS = "docs/redis/django-tasks.md"
+TUTORIAL = "docs/start/celery.md"
 
 # Nothing listens on this port, so a setting that the guide fails to replace causes an error.
 REDIS_SETTINGS = """
@@ -84,7 +84,7 @@ def test_celery_runs_in_django_in_a_test_and_on_three_hosts_of_which_one_is_lost
         reader.save("test_tasks.py", block(CELERY, "start_worker"))
         reader.run(block(CELERY, "$ pytest"))
 
-        reader.run(block("docs/tutorial/application.md", "$ rafthttp secret"))
+        reader.run(block("docs/start/fastapi.md", "$ rafthttp secret"))
         secret = {"secret.txt": reader.enter("cat secret.txt")}
         first, *_ = start_on_hosts(reader, block(CELERY, "--members"), secret)
         reader.healthy(3, "secret.txt", "10.0.0.1:8100")

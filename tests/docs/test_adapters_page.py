@@ -17,7 +17,7 @@ from rafthttp.contrib.limits import _OPTIONS as LIMITS_OPTIONS
 from rafthttp.contrib.limits import AsyncStorage
 from rafthttp.contrib.options import CONNECTION_OPTIONS
 
-PAGE = "docs/reference/adapters.md"
+PAGE = "docs/redis/moving.md"
 DJANGO, LIMITS, CONNECTION = (
     {name: literal_eval(row[0].strip("`")) for name, row in rows(PAGE, heading).items()}
     for heading in ("Django", "`limits`", "Connection")

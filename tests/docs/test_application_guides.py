@@ -10,8 +10,8 @@ from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 
-DATABASE = "docs/how-to/building/use-a-database.md"
-MODULES = "docs/how-to/building/share-state.md"
+DATABASE = "docs/state/shared-state.md"
+MODULES = "docs/state/shared-state.md"
 
 
 async def open_theatre(tmp_path, monkeypatch):

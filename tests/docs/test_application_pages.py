@@ -26,8 +26,8 @@ from rafthttp.features.locks import claims
 from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
 
-JOINING = "docs/explanation/how-a-node-joins.md"
-STATE_MACHINES = "docs/reference/state-machines.md"
+JOINING = "docs/operate/members.md"
+STATE_MACHINES = "docs/state/shared-state.md"
 # The pages leave out the imports of these.
 NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in dir(rafthttp)}
 
@@ -47,7 +47,7 @@ def test_the_event_stream_is_that_of_the_example() -> None:
 
 
 def test_the_page_about_locks_has_their_shortest_ttl() -> None:
-    text = (ROOT / "docs/reference/locks-and-jobs.md").read_text("utf-8")
+    text = (ROOT / "docs/features/locks.md").read_text("utf-8")
     assert f"at least {claims.TTL_SECONDS_MIN} seconds" in text
 
 
@@ -55,13 +55,13 @@ def test_the_page_about_locks_has_their_shortest_ttl() -> None:
 @pytest.mark.varying
 async def test_the_report_is_rendered_on_a_thread() -> None:
     async with Node(Empty) as node:
-        code = block("docs/how-to/building/take-a-lock.md", "render_report")
+        code = block("docs/features/locks.md", "render_report")
         page = await run_python(code, node=node, render_report=lambda _: threading.get_ident())
     assert page.pages != threading.get_ident()
 
 
 async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
-    code = block("docs/how-to/building/take-a-lock.md", "database.execute")
+    code = block("docs/features/locks.md", "database.execute")
     changed: list[int] = []
 
     async def execute(statement: str, fence: int) -> None:
@@ -88,9 +88,9 @@ async def test_a_numbered_request_is_applied_once() -> None:
 NODES = {
     "joining": block(JOINING, "Node("),
     "sessions": block(STATE_MACHINES, "SessionFSM("),
-    "autopilot": block("docs/how-to/operating/autopilot.md", "Node("),
-    "go": block("docs/how-to/extending/go-members.md", "Node("),
-    "tls": block("docs/reference/deployment.md", "Node("),
+    "autopilot": block("docs/operate/members.md", "Node("),
+    "go": block("docs/embed/go.md", "Node("),
+    "tls": block("docs/deploy/systemd.md", "Node("),
 }
 
 
@@ -120,7 +120,7 @@ async def test_a_node_with_these_settings_starts_and_looks_for_its_members(
 
 
 async def test_a_node_reads_by_lease() -> None:
-    code = "config = " + block("docs/explanation/reads.md", "lease_reads")
+    code = "config = " + block("docs/start/guarantees.md", "lease_reads")
     page = await run_python(code, **NAMES, node_id="n1")
     async with Node(Empty, config=page.config) as node:
         assert await node.read_index() > 0
@@ -140,7 +140,7 @@ def test_the_garbage_collector_passes_over_what_existed_at_the_start() -> None:
 
 async def test_a_layer_with_a_header_closes_connections_of_other_protocols(tmp_path: Path) -> None:
     with Terminal(tmp_path, {"7000": "8000"}) as terminal:
-        code = terminal.local(block("docs/how-to/extending/join-another-cluster.md", "header="))
+        code = terminal.local(block("docs/embed/go.md", "header="))
         page = await run_python(code, TCPStreamLayer=TCPStreamLayer)
         reader, writer = await asyncio.open_connection("127.0.0.9", terminal.local("8000"))
     with closing(writer):

@@ -9,17 +9,17 @@ from harness.pages import ROOT, block, blocks, follow, inline, run_python
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command, query
 
-BROADCAST = "docs/how-to/building/broadcast.md"
-CLIENT = "docs/how-to/building/use-a-client.md"
-JOB = "docs/how-to/building/run-a-job.md"
-LOCK = "docs/how-to/building/take-a-lock.md"
-RELEASE = "docs/how-to/building/release-a-change.md"
-RETRY = "docs/how-to/building/retry-safely.md"
-STATE = "docs/how-to/building/share-state.md"
-TASK = "docs/how-to/building/run-a-task.md"
-TESTS = "docs/how-to/building/test-your-application.md"
-WORKERS = "docs/how-to/building/which-object.md"
-CACHE = "docs/how-to/building/use-the-cache.md"
+BROADCAST = "docs/features/broadcasts.md"
+CLIENT = "docs/state/clients.md"
+JOB = "docs/features/jobs.md"
+LOCK = "docs/features/locks.md"
+RELEASE = "docs/changes/change-your-state.md"
+RETRY = "docs/state/errors.md"
+STATE = "docs/state/shared-state.md"
+TASK = "docs/features/tasks.md"
+TESTS = "docs/state/testing.md"
+WORKERS = "docs/processes/run-a-member.md"
+CACHE = "docs/redis/cache.md"
 
 
 @pytest.mark.parametrize("page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS])

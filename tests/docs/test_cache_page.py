@@ -13,8 +13,8 @@ from rafthttp.contrib.outages import Outage
 
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
-PAGE = "docs/how-to/building/use-the-cache.md"
-ADAPTERS = "docs/reference/adapters.md"
+PAGE = "docs/redis/cache.md"
+ADAPTERS = "docs/redis/moving.md"
 
 FASTAPI_APP = """
 import rafthttp.contrib.limits

@@ -13,7 +13,7 @@ from harness.pages import Reader, block, follow, inline
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 
-PAGE = "docs/how-to/building/write-a-daemon.md"
+PAGE = "docs/processes/web-servers.md"
 DAEMON = block(PAGE, "class Store")
 
 

@@ -16,8 +16,8 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-PAGE = "docs/tutorial/django.md"
-MEMBER = "docs/how-to/operating/run-your-node.md"
+PAGE = "docs/start/django.md"
+MEMBER = "docs/processes/run-a-member.md"
 PORT = {"runserver\n": "runserver 8000\n"}
 
 
@@ -44,7 +44,7 @@ def test_from_startproject_to_three_hosts() -> None:
         reader.interrupt(reader.servers[-1])
 
         reader.append("theatre/theatre/settings.py", inline(PAGE, "ALLOWED_HOSTS"))
-        reader.run(block("docs/tutorial/application.md", "$ rafthttp secret"))
+        reader.run(block("docs/start/fastapi.md", "$ rafthttp secret"))
         project = reader.home / "theatre"
         paths = [project / "secret.txt", *project.glob("theatre/*.py")]
         files = {str(path.relative_to(project)): path.read_text() for path in paths}

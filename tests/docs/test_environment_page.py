@@ -13,7 +13,7 @@ from rafthttp import Node
 from rafthttp.cli import COMMANDS, parser_of
 from rafthttp.support.variables import VARIABLES
 
-PAGE = "docs/reference/environment.md"
+PAGE = "docs/reference/settings.md"
 OF_NODES = rows(PAGE, "Members and clients")
 OF_COMMANDS = rows(PAGE, "Only the command line")
 TABLE = OF_NODES | OF_COMMANDS

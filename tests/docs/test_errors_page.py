@@ -7,7 +7,7 @@ from harness.pages import ROOT, rows
 from rafthttp import Outcome, RaftError, RaftHttpError
 from rafthttp.node.web.failed_requests import Visit
 
-PAGE = "docs/reference/errors.md"
+PAGE = "docs/state/errors.md"
 OF_CALLS = rows(PAGE, "A call has failed")
 OTHERS = rows(PAGE, "Other errors")
 

@@ -10,6 +10,7 @@ from harness.pages import ROOT, block, blocks
 from harness.pages.markdown import commands
 
 PAGES = [str(path.relative_to(ROOT)) for path in sorted((ROOT / "docs").rglob("*.md"))]
+FOR_CONTRIBUTORS = ("docs/adr/", "docs/internals/", "docs/design.md", "docs/scenarios.md")
 
 
 def taken_by(source: str) -> Iterator[tuple[str, str]]:
@@ -50,9 +51,8 @@ def test_a_reader_follows_every_page_for_new_users_that_has_a_shell_command() ->
         source = path.read_text("utf-8")
         for name in re.findall(r"(?m)^ +with follow\((\w+)", source):
             followed.update(re.findall(rf'(?m)^{name} = "(.*)"$', source))
-    for_new_users = [
-        page for page in PAGES if page.startswith(("docs/tutorial/", "docs/how-to/building/"))
-    ]
+    folders = ("docs/start/", "docs/state/", "docs/features/", "docs/redis/")
+    for_new_users = [page for page in PAGES if page.startswith(folders)]
     assert [
         page for page in ("README.md", *for_new_users) if commands(page) and page not in followed
     ] == []
@@ -60,8 +60,8 @@ def test_a_reader_follows_every_page_for_new_users_that_has_a_shell_command() ->
 
 def test_every_page_for_users_is_in_the_navigation() -> None:
     listed = re.findall(r"- .*?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text("utf-8"), re.MULTILINE)
-    pages = {page.removeprefix("docs/") for page in PAGES if not page.startswith("docs/adr/")}
-    collected = ("index.md", "api/", "repository/")  # by tools/docs.py
+    pages = {page.removeprefix("docs/") for page in PAGES if not page.startswith(FOR_CONTRIBUTORS)}
+    collected = ("index.md", "api/")  # by tools/docs.py
     assert pages == {page for page in listed if not page.startswith(collected)}
 
 
@@ -74,4 +74,4 @@ def test_the_readmes_first_screen_has_a_diagram_the_installation_and_embedded_ra
     screen = "\n".join((ROOT / "README.md").read_text("utf-8").splitlines()[:30])
     assert "$ pip install" in screen
     assert "```mermaid" in screen
-    assert "(docs/how-to/extending/use-the-parts.md)" in screen
+    assert "(docs/embed/raft.md)" in screen

@@ -15,7 +15,7 @@ from rafthttp.raft import read_backup
 
 pytestmark = pytest.mark.wide
 
-PAGE = "docs/how-to/building/build-a-fleet.md"
+PAGE = "docs/processes/fleet.md"
 EXAMPLE = ROOT / "examples" / "fleet.py"
 SITE = """
 import asyncio

@@ -12,7 +12,7 @@ from rafthttp import Client, Node, Outcome, RaftError, StateMachine, command
 
 pytestmark = pytest.mark.slow
 
-PAGE = "docs/reference/servers.md"
+PAGE = "docs/processes/web-servers.md"
 
 
 class Seats(StateMachine):

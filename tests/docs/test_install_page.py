@@ -10,7 +10,7 @@ import pytest
 from harness.pages import ROOT, Terminal, block
 from rafthttp.version import VERSION
 
-PAGE = "docs/install.md"
+PAGE = "docs/start/install.md"
 FOR_CONTRIBUTORS = {"bench", "check", "docs", "fuzz", "test", "test-quick"}
 
 

@@ -15,8 +15,8 @@ from harness.waiting import until
 from rafthttp import Lock, Node
 from rafthttp.features.jobs import schedules
 
-PAGE = "docs/how-to/building/run-a-job.md"
-REFERENCE = "docs/reference/locks-and-jobs.md"
+PAGE = "docs/features/jobs.md"
+REFERENCE = "docs/features/locks.md"
 
 
 @pytest.fixture(autouse=True)
@@ -117,7 +117,7 @@ def test_a_week_begins_on_thursday_and_the_first_of_six_fields_is_the_second():
 
 
 def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_page_shows():
-    page = (ROOT / "docs/reference/repairs.md").read_text("utf-8")
+    page = (ROOT / "docs/operate/repair.md").read_text("utf-8")
     section = page.split("## A lock or a job has a problem\n")[1].split("\n## ")[0]
     modules = (
         "features/jobs/runner",

@@ -13,7 +13,7 @@ from harness.waiting import wait_until
 from tools.docs import api_page
 
 ROOT = Path(__file__).parents[2]
-PAGE = "docs/how-to/extending/use-the-parts.md"
+PAGE = "docs/embed/raft.md"
 # `features` has the cache and the queues, and `state` the typed state.
 UNUSED_PACKAGES = {"cache", "client", "contrib", "features", "kv", "member", "node", "state"}
 

@@ -14,7 +14,7 @@ from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.wide
 
-PAGE = (Path(__file__).parents[2] / "docs/reference/your-process.md").read_text("utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/processes/your-process.md").read_text("utf-8")
 
 OF_A_RUNNING_NODE = {"gc.callbacks", "threading.Thread"}
 

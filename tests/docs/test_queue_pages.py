@@ -15,10 +15,10 @@ from harness.waiting import until, wait_until
 from rafthttp import Node, StateMachine, cancel_task, command
 from rafthttp.features.queues import calls, ring
 
-BROADCAST = "docs/how-to/building/broadcast.md"
-OPERATING = "docs/how-to/operating/queues.md"
-REFERENCE = "docs/reference/queues.md"
-TASK = "docs/how-to/building/run-a-task.md"
+BROADCAST = "docs/features/broadcasts.md"
+OPERATING = "docs/features/tasks.md"
+REFERENCE = "docs/features/tasks.md"
+TASK = "docs/features/tasks.md"
 
 FAILING_SITE = """
 from fastapi import FastAPI

@@ -13,7 +13,7 @@ from harness.pages.terminal import Terminal
 README = "README.md"
 PERFORMANCE = "docs/performance.md"
 RESULTS = "bench/results.md"
-CELERY = "docs/how-to/building/use-celery.md"
+CELERY = "docs/redis/celery.md"
 NOT_RUN = {
     "python3 -m venv .venv-demo": "test_install_page.py types it, with the real pip",
     "source .venv-demo/bin/activate": "the same",

@@ -180,7 +180,7 @@ def test_every_page_that_the_code_names_exists() -> None:
 @pytest.mark.slow
 @pytest.mark.varying
 def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> None:
-    page = text_of(ROOT / "docs" / "reference" / "command-line.md")
+    page = text_of(ROOT / "docs" / "reference" / "commands.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
     documented = set(option.findall(page))
     helps = [parser_of(name).format_help() for name in ("", *COMMANDS)]

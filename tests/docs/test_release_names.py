@@ -12,7 +12,7 @@ from rafthttp.state.builtin.versions import OLDEST_SERVED
 from rafthttp.version import VERSION
 
 FORMATS_PAGE = "docs/reference/formats.md"
-UPGRADE = "docs/how-to/operating/upgrade.md"
+UPGRADE = "docs/upgrade.md"
 NUMBER = VERSION.removesuffix(".0")
 
 

@@ -18,7 +18,7 @@ from rafthttp import ReplicaFailedError, VersionError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.testing import open_backup
 
-PAGE = "docs/how-to/building/release-a-change.md"
+PAGE = "docs/changes/change-your-state.md"
 FIRST = block(PAGE, "from dataclasses import")
 INDEX = block(PAGE, "def fill_index")
 NEW_TYPE = block(PAGE, "def to_euros")
@@ -264,7 +264,7 @@ def test_an_edited_command_replays_nothing_without_its_version(release):
 @pytest.mark.slow
 def test_the_manual_quotes_what_a_member_says_without_the_pause(release):
     member = Members(release().Shop).first.restarted(release(NEW_TYPE).Shop)
-    text = (ROOT / "docs/how-to/operating/deploy-a-migration.md").read_text("utf-8")
+    text = (ROOT / "docs/changes/deploy-a-change.md").read_text("utf-8")
     assert f"\n> n3 serves nothing yet: {member.fsm.why_inactive}\n" in text
 
 

@@ -13,9 +13,9 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-KEY_VALUE = "docs/how-to/key-value/run.md"
-TLS = "docs/how-to/operating/tls.md"
-SERVERS = "docs/reference/servers.md"
+KEY_VALUE = "docs/embed/key-value.md"
+TLS = "docs/deploy/tls.md"
+SERVERS = "docs/processes/web-servers.md"
 HOSTS = ("10.0.0.1:8101", "10.0.0.2:8101", "10.0.0.3:8101")
 
 
@@ -64,8 +64,8 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
 @pytest.mark.parametrize(
     ("code", "address"),
     [
-        (block("docs/reference/command-line.md", "rafthttp serve"), "127.0.0.1:8101"),
-        (block("docs/how-to/operating/gunicorn.md", "--advertise"), "127.0.0.1:8100"),
+        (block("docs/reference/commands.md", "rafthttp serve"), "127.0.0.1:8101"),
+        (block("docs/deploy/systemd.md", "--advertise"), "127.0.0.1:8100"),
     ],
     ids=["plain", "behind a proxy"],
 )

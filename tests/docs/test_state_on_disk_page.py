@@ -16,7 +16,7 @@ from harness.pages import ROOT, Terminal, block, run_python
 from rafthttp import Config, ReplicaFailedError
 from rafthttp.testing import Cluster
 
-PAGE = "docs/how-to/extending/keep-the-state-on-disk.md"
+PAGE = "docs/embed/state-on-disk.md"
 EXAMPLE = ROOT / "examples" / "sqlite_service.py"
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from harness.pages import block, follow, inline
 
-PAGE = "docs/how-to/building/look-at-the-state.md"
+PAGE = "docs/state/shared-state.md"
 
 
 @pytest.mark.wide

@@ -4,8 +4,8 @@ import pytest
 
 from harness.pages import block, follow, inline
 
-PAGE = "docs/how-to/building/test-your-application.md"
-TUTORIAL = "docs/tutorial/application.md"
+PAGE = "docs/state/testing.md"
+TUTORIAL = "docs/start/fastapi.md"
 
 
 @pytest.mark.wide

@@ -12,9 +12,9 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-CLUSTER = "docs/tutorial/cluster.md"
-APPLICATION = "docs/tutorial/application.md"
-FLASK = "docs/tutorial/flask.md"
+CLUSTER = "docs/embed/key-value.md"
+APPLICATION = "docs/start/fastapi.md"
+FLASK = "docs/start/django.md"
 
 
 @pytest.mark.wide
@@ -57,7 +57,7 @@ def test_fastapi_from_a_new_environment_to_three_hosts():
         reader.run(alone)
         reader.run(sell)
         reader.run(
-            block("docs/reference/servers.md", "runs alone"),
+            block("docs/processes/web-servers.md", "runs alone"),
             numbers_vary=True,
         )
         reader.interrupt(reader.servers[0])

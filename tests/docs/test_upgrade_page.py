@@ -8,9 +8,9 @@ from harness.archives.packing import unpack
 from harness.pages import Terminal, block
 from harness.waiting import TIMEOUT_SECONDS
 
-UPGRADE = "docs/how-to/operating/upgrade.md"
-CHART = "docs/how-to/operating/kubernetes.md"
-REPAIR = "docs/how-to/operating/kubernetes-repair.md"
+UPGRADE = "docs/upgrade.md"
+CHART = "docs/deploy/kubernetes.md"
+REPAIR = "docs/deploy/kubernetes.md"
 
 
 def test_the_steps_for_the_chart_are_those_that_the_test_of_kubernetes_runs() -> None:

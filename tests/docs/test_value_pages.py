@@ -98,7 +98,7 @@ def test_a_listed_type_is_kept_inside_any(value):
 
 def test_only_the_annotated_attribute_of_the_example_is_a_field():
     names = {"StateMachine": StateMachine, "ClassVar": ClassVar, "re": re}
-    exec(block("docs/reference/values.md", "class Seats"), names)
+    exec(block("docs/state/values.md", "class Seats"), names)
     assert vars(names["Seats"]()) == {"taken": {}}
 
 

@@ -111,4 +111,4 @@ def test_the_sender_of_a_beat_is_named_without_a_waiter_and_behind_longer_waits(
 def test_the_guide_for_beat_shows_the_table_of_senders():
     state = state_with(("celery/beat:shop", "client-4242@web1", 200))
     lines = describe(msgspec.to_builtins(summarize(state, [], NOW)[1]))
-    assert_shows(block("docs/how-to/building/run-celery-beat.md", "sender"), "\n".join(lines))
+    assert_shows(block("docs/redis/celery.md", "sender"), "\n".join(lines))

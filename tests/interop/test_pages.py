@@ -15,7 +15,7 @@ import pytest
 from harness.go_members.cluster import MixedCluster
 from harness.pages import ROOT, Terminal, block, run_python
 
-FOLLOW = "docs/how-to/extending/join-another-cluster.md"
+FOLLOW = "docs/embed/go.md"
 README = "interop/README.md"
 PROGRAM = """
 package main
@@ -59,7 +59,7 @@ def test_the_go_member_of_the_page_joins(
     """
     with Terminal(tmp_path, {"10.0.0.1:8000": cluster.members[0].address}) as terminal:
         run_go(
-            terminal, imports, serve + block("docs/how-to/extending/go-members.md", "layer.Join")
+            terminal, imports, serve + block("docs/embed/go.md", "layer.Join")
         )
 
 

@@ -66,7 +66,7 @@ async def test_a_repeat_gets_the_first_answer(services: Any, http: Any) -> None:
 
 @pytest.mark.slow
 async def test_the_counter_of_the_documentation_loses_no_visit(services: Any) -> None:
-    code = block("docs/reference/key-value-api.md", "visits")
+    code = block("docs/embed/key-value.md", "visits")
     async with services(3, election_timeout=1) as members, KVClient([members[0].url]) as client:
         await asyncio.gather(*(run_python(code, url=member.url) for member in members * 2))
         assert await client.get("visits") == b"6"

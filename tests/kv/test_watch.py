@@ -37,7 +37,7 @@ async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any
             await client.put("/kv/app/colour", headers={"If-None-Match": "*"})
             await client.delete("/kv/app/colour")
             text = "\n".join([first, *[await anext(lines) for _ in range(8)]])
-        assert_shows(block("docs/reference/key-value-api.md", '"reset"'), text)
+        assert_shows(block("docs/embed/key-value.md", '"reset"'), text)
         await until(lambda: not member.node._typed.fsm.waiters._futures, "the watch has ended")
         assert (await client.get("/kv?watch", headers={"Last-Event-ID": "x"})).status_code == 400
 

@@ -17,7 +17,7 @@ from tests.legacy.notes import NAMES, Notes, open_stores, three_servers
 
 pytestmark = pytest.mark.slow
 
-UPGRADE = "docs/how-to/operating/upgrade.md"
+UPGRADE = "docs/upgrade.md"
 
 
 @pytest.fixture(params=["stable_store", "stable_store_continued"])

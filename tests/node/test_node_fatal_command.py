@@ -112,7 +112,7 @@ async def test_the_correction_of_the_manual_gets_past_the_command(tmp_path):
         index = node.raft.applied_index + 1
         with pytest.raises(RaftError, match=f"Halls.add.. at log index {index} raised MemoryError"):
             await node.call(first.add, "typo", 10**15)
-    code = block("docs/how-to/operating/repair-a-copy.md", "self.entry.index >= 4711")
+    code = block("docs/operate/repair.md", "self.entry.index >= 4711")
     page = await run_python(
         code.replace("4711", str(index)), StateMachine=StateMachine, command=command
     )

@@ -1,4 +1,4 @@
-"""Clusters behind real proxies, with the configurations in `docs/how-to/operating/proxies`.
+"""Clusters behind real proxies, with the configurations in `docs/deploy/proxies`.
 
 Without nginx and haproxy, only `test_installed.py` is collected, and reports what is missing.
 """

@@ -27,8 +27,8 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.proxy
 
-MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
-PAGE = "docs/how-to/operating/gunicorn.md"
+MANIFESTS = "docs/deploy/kubernetes.md"
+PAGE = "docs/deploy/systemd.md"
 FILES = ROOT / "deploy/gunicorn"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 SOCKET = "unix:/run/rafthttp/gunicorn.sock"

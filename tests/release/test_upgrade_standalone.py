@@ -21,7 +21,7 @@ from rafthttp.version import VERSION
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
-PAGE = "docs/how-to/operating/upgrade.md"
+PAGE = "docs/upgrade.md"
 FIRST = "10.0.0.1:8100"
 SECOND = "10.0.0.1:8102"
 THIRD = "10.0.0.1:8101"

@@ -17,7 +17,7 @@ from harness.pages import ROOT, block
 from rafthttp import FSM, BytesSnapshot, Config, ConfigError, SessionFSM, StateMachine
 from rafthttp.testing import Cluster, simulate
 
-PAGE = "docs/how-to/extending/test-your-state-machine.md"
+PAGE = "docs/embed/state-machines.md"
 KEEPING = Config(no_snapshot_restore_on_start=True)
 OPEN = set()
 

@@ -16,7 +16,7 @@ from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot
 from rafthttp.raft import Index
 from rafthttp.testing import simulate
 
-PAGE = "docs/how-to/extending/test-your-state-machine.md"
+PAGE = "docs/embed/state-machines.md"
 
 
 class Stock(FSM):
@@ -212,7 +212,7 @@ def test_other_objects_than_state_machines_are_refused() -> None:
 
 @pytest.mark.slow
 def test_the_example_of_the_page_runs() -> None:
-    """docs/how-to/extending/test-your-state-machine.md: its first program, as it stands there."""
+    """docs/embed/state-machines.md: its first program, as it stands there."""
     program, *_ = blocks(PAGE, "python")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands

@@ -14,7 +14,7 @@ from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Index, LogWrite
 from rafthttp.testing.stores import LogStoreTests, SnapshotStoreTests
 
-PAGE = "docs/how-to/extending/write-a-log-store.md"
+PAGE = "docs/embed/state-machines.md"
 
 
 def program_of_the_page() -> dict[str, Any]:

@@ -1,16 +1,16 @@
 """Tools for testing an application, a state machine or a store.
 
 - `simulate` checks that the replicas of a state machine agree
-  (docs/how-to/extending/test-your-state-machine.md).
+  (docs/embed/state-machines.md).
 - `TestCluster` runs your application as several processes
-  (docs/how-to/building/test-your-application.md).
+  (docs/state/testing.md).
 - `enqueued` lists the tasks that the commands of a unit test have enqueued.
 - `with_entry` chooses the time and version that a command or query sees in a unit test.
 - `open_backup` returns the state in a backup, migrated by this release
-  (docs/how-to/building/look-at-the-state.md).
+  (docs/state/shared-state.md).
 - `Cluster` runs several consensus servers in one process.
 - `rafthttp.testing.stores` has the tests that every store must pass
-  (docs/how-to/extending/write-a-log-store.md).
+  (docs/embed/state-machines.md).
 """
 
 from rafthttp.testing.backups import open_backup

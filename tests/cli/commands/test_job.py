@@ -14,7 +14,7 @@ from harness.waiting import until
 from rafthttp import cli
 from rafthttp.cli.commands import job
 
-PAGE = "docs/how-to/building/run-a-job.md"
+PAGE = "docs/features/jobs.md"
 BEGAN = r"report began on \S+ at 2\S+Z"
 
 

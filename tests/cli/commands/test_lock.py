@@ -23,7 +23,7 @@ from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
 
 pytestmark = pytest.mark.slow
 
-PAGE = "docs/how-to/building/take-a-lock.md"
+PAGE = "docs/features/locks.md"
 ODD = "<b>\n\x1b[2J\u202e"
 SHOWN = r"<b>\n\x1b[2J\u202e"
 LONG = 600.0

@@ -291,7 +291,7 @@ def test_a_recovery_that_is_killed_can_be_repeated(
 def test_the_program_in_the_documentation_runs(
     data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (program,) = blocks("docs/how-to/operating/recover.md", "python")
+    (program,) = blocks("docs/operate/repair.md", "python")
     peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     monkeypatch.chdir(tmp_path)
     exec(program, {"Seats": KeyValues})

@@ -20,7 +20,7 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.queues import calls, operations
 from rafthttp.state.since import SINCE, Since
 
-PAGE = "docs/how-to/building/run-celery-beat.md"
+PAGE = "docs/redis/celery.md"
 
 member = celery_results.member
 

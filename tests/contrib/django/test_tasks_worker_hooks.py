@@ -71,7 +71,7 @@ def work_off(count):
 def run_site(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_ROLE", "test")
     (tmp_path / "chores.py").write_text(CHORES)
-    set_up = block("docs/how-to/operating/sentry.md", "sentry_sdk.init")
+    set_up = block("docs/operate/metrics.md", "sentry_sdk.init")
     return lambda program: run_beside_sentry(set_up + SITE + program, tmp_path)
 
 

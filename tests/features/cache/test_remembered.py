@@ -53,7 +53,7 @@ def read(values, name):
 
 
 def test_the_manual_states_the_bound():
-    page = Path(__file__).parents[3] / "docs/reference/your-process.md"
+    page = Path(__file__).parents[3] / "docs/processes/your-process.md"
     assert f"at most {SIZE_BYTES_MAX >> 20} MiB" in page.read_text()
 
 

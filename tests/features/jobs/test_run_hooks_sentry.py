@@ -58,7 +58,7 @@ result = [
 
 @pytest.mark.slow
 def test_the_user_of_a_run_is_in_the_event_of_its_failure_and_in_no_other(tmp_path):
-    set_up = block("docs/how-to/operating/sentry.md", "sentry_sdk.init")
+    set_up = block("docs/operate/metrics.md", "sentry_sdk.init")
     *of_runs, of_visit = run_beside_sentry(set_up + PROGRAM, tmp_path)
     assert of_visit == ["a visit of None", None]
     assert of_runs.count(["begins for None", None]) == 6

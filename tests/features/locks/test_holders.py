@@ -81,7 +81,7 @@ def test_status_lists_the_oldest_holders_without_the_hidden_ones():
 
 
 async def test_the_guide_prints_the_holder_of_a_held_lock_only(capsys):
-    code = block("docs/reference/locks-and-jobs.md", "lock_holder")
+    code = block("docs/features/locks.md", "lock_holder")
     async with Node() as node:
         await run_python(code, node=node)
         async with node.lock("invoice/7", ttl=60):

@@ -1,4 +1,4 @@
-"""A Django project with the `asgi.py` of docs/reference/servers.md, on real servers."""
+"""A Django project with the `asgi.py` of docs/processes/web-servers.md, on real servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from rafthttp import form_cluster
 
 pytestmark = pytest.mark.slow
 
-PAGE = "docs/reference/servers.md"
+PAGE = "docs/processes/web-servers.md"
 
 SETTINGS = """
 ALLOWED_HOSTS = ["127.0.0.1"]

@@ -17,7 +17,7 @@ from harness.servers.web_servers import COMMANDS, served, stop_during_handshakes
 
 pytestmark = pytest.mark.slow
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "servers.md"
+PAGE = Path(__file__).parents[3] / "docs" / "processes" / "web-servers.md"
 # Of the command lines that are run, what says where and whom to serve, and no more.
 USUAL = ("--bind", "--port", "--interface", "--ws")
 # asyncio/streams.py of CPython before 3.13 lacks `if task.cancelled()` above this line.

@@ -1,4 +1,4 @@
-"""Each cell of the table in docs/reference/servers.md, over real sockets."""
+"""Each cell of the table in docs/processes/web-servers.md, over real sockets."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from rafthttp.http.security.access import allow_loopback, client_certificate
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.types import ServerAddress
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "servers.md"
+PAGE = Path(__file__).parents[3] / "docs" / "processes" / "web-servers.md"
 COLUMNS = ["raw, plain", "raw, TLS", "WebSocket, plain", "WebSocket, TLS", "client certificate"]
 
 # For the servers that run in a process of their own.

@@ -15,7 +15,7 @@ from rafthttp.node.member_process import feed
 from rafthttp.raft.errors import RaftError
 from rafthttp.version import VERSION
 
-GUIDE = "docs/how-to/operating/deploy-a-migration.md"
+GUIDE = "docs/changes/deploy-a-change.md"
 
 
 class Guests(StateMachine):

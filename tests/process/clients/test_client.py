@@ -23,7 +23,7 @@ from rafthttp.testing import TestCluster
 pytestmark = pytest.mark.process
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "invoices"
-PAGE = "docs/how-to/building/use-a-client.md"
+PAGE = "docs/state/clients.md"
 GUNICORN = "gunicorn --no-control-socket"  # which would be in the home directory
 
 FORKS = """

@@ -15,7 +15,7 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
-PAGE = "docs/how-to/extending/use-the-parts.md"
+PAGE = "docs/embed/raft.md"
 
 
 @pytest.fixture

@@ -15,10 +15,10 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
-MIGRATION = "docs/how-to/operating/deploy-a-migration.md"
-CHART = "docs/how-to/operating/kubernetes.md"
-COMPOSE = "docs/how-to/operating/compose.md"
-SYSTEMD = "docs/how-to/operating/systemd.md"
+MIGRATION = "docs/changes/deploy-a-change.md"
+CHART = "docs/deploy/kubernetes.md"
+COMPOSE = "docs/deploy/compose.md"
+SYSTEMD = "docs/deploy/systemd.md"
 
 ASGI = supervised(gunicorn(app=FASTAPI, workers=2))
 UVICORN = supervised(uvicorn("--timeout-worker-healthcheck", "120", workers=2))

@@ -30,7 +30,7 @@ from rafthttp.http.security.signatures import DIGEST_HEADER, digest
 
 pytestmark = pytest.mark.process
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "servers.md"
+PAGE = Path(__file__).parents[3] / "docs" / "processes" / "web-servers.md"
 SERVERS = {name: server for row in ACCEPTED.values() for name, server in row.items()}
 COMMON = ("sync", "httptools-uvloop", "uwsgi", "hypercorn")
 UPGRADE = (("Upgrade", "raft"), ("Connection", "Upgrade"))

@@ -216,7 +216,7 @@ app = node.mount(FastAPI())
 
 def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(
-        APPLICATION + block("docs/how-to/operating/monitor.md", "admin_app(")
+        APPLICATION + block("docs/operate/monitor.md", "admin_app(")
     )
     with Terminal(tmp_path) as terminal:
         (port,) = free_ports(1)
@@ -259,7 +259,7 @@ def test_the_page_shows_the_release_and_where_its_trial_has_failed(
     page: Page, tmp_path: Path
 ) -> None:
     (tmp_path / "app.py").write_text(
-        FAILING_RELEASE + block("docs/how-to/operating/monitor.md", "admin_app(")
+        FAILING_RELEASE + block("docs/operate/monitor.md", "admin_app(")
     )
     with Terminal(tmp_path) as terminal:
         (port,) = free_ports(1)
@@ -335,7 +335,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
 
 
 def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_path: Path) -> None:
-    mount = block("docs/how-to/operating/monitor.md", "admin_app(")
+    mount = block("docs/operate/monitor.md", "admin_app(")
     (tmp_path / "app.py").write_text(JOBS_AND_LOCKS + mount)
     jobs, locks = page.locator("#jobs tbody tr"), page.locator("#locks tbody tr")
     with Terminal(tmp_path) as terminal:
@@ -436,7 +436,7 @@ async def read():
 
 
 def test_the_page_shows_who_has_a_lease_and_why_not(page: Page, tmp_path: Path) -> None:
-    mount = block("docs/how-to/operating/monitor.md", "admin_app(")
+    mount = block("docs/operate/monitor.md", "admin_app(")
     (tmp_path / "app.py").write_text(LOCAL_READS + mount)
     card = page.locator("#local-reads")
     rows = card.locator("tbody tr")

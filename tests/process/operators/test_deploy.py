@@ -25,13 +25,13 @@ from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.supervision.supervisor import _COMMAND_STOP_SECONDS
 from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
-SYSTEMD = "docs/how-to/operating/systemd.md"
-KUBERNETES = "docs/how-to/operating/kubernetes.md"
-MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
-REPAIR = "docs/how-to/operating/kubernetes-repair.md"
-COMPOSE = "docs/how-to/operating/compose.md"
-DEPLOYMENT = "docs/reference/deployment.md"
-KEY_VALUE = "docs/how-to/key-value/deploy.md"
+SYSTEMD = "docs/deploy/systemd.md"
+KUBERNETES = "docs/deploy/kubernetes.md"
+MANIFESTS = "docs/deploy/kubernetes.md"
+REPAIR = "docs/deploy/kubernetes.md"
+COMPOSE = "docs/deploy/compose.md"
+DEPLOYMENT = "docs/deploy/systemd.md"
+KEY_VALUE = "docs/embed/key-value.md"
 MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
 SERVICE_MANIFEST = "deploy/kubernetes/cluster.yaml"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

@@ -28,7 +28,7 @@ from rafthttp import Client
 from rafthttp.features.queues import calls
 
 ROOT = Path(__file__).parents[3]
-REFERENCE = "docs/reference/metrics-and-logs.md"
+REFERENCE = "docs/operate/metrics.md"
 TOKEN = "a-token-for-prometheus"
 # No log is damaged in this night. test_unreadable.py and test_reachability.py check these rows.
 DAMAGE_EVENTS = ("log_unreadable", "peer_lost_entries")
@@ -170,7 +170,7 @@ def test_promtool_accepts_the_metrics_and_fires_each_documented_alert(
 @contextmanager
 def prometheus(cluster: ServeCluster) -> Generator[str]:
     """Run Prometheus as the documentation sets it up, but faster; yield the URL for queries."""
-    settings = block("docs/how-to/operating/monitor.md", "scrape_configs").replace("5s", "500ms")
+    settings = block("docs/operate/monitor.md", "scrape_configs").replace("5s", "500ms")
     for number, node in enumerate(cluster.nodes, 1):
         settings = settings.replace(f"10.0.0.{number}:8100", node.address)
     (cluster.directory / "prometheus.yml").write_text(settings)
@@ -299,7 +299,7 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         found = [line for line in lines if (line["event"], line["level"]) == (event, level)]
         assert_shows(example, "\n".join(line["message"] for line in found))
         assert ", ".join(name for name in list(found[0])[5:] if name != "traceback") == names
-    for example, _ in rows("docs/how-to/operating/troubleshoot.md"):
+    for example, _ in rows("docs/operate/troubleshoot.md"):
         assert_shows(example, logs)
     assert_shows(block(REFERENCE, "INFO    n1 serves"), logs)
     assert_shows(block(REFERENCE, '"event"'), logs)

@@ -12,10 +12,10 @@ import yaml
 
 from harness.pages import ROOT, Terminal, block
 
-BACKUP = "docs/how-to/operating/back-up.md"
-COMPOSE = "docs/how-to/operating/compose.md"
-SYSTEMD = "docs/how-to/operating/systemd.md"
-TUTORIAL = "docs/tutorial/celery.md"
+BACKUP = "docs/operate/backups.md"
+COMPOSE = "docs/deploy/compose.md"
+SYSTEMD = "docs/deploy/systemd.md"
+TUTORIAL = "docs/start/celery.md"
 HOSTS = (1, 2, 3)
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the files are for Linux")

@@ -13,17 +13,17 @@ from harness.pages import Terminal, block
 from harness.raft.byte_search import files_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-AUTOPILOT = "docs/how-to/operating/autopilot.md"
-BACKUP = "docs/how-to/operating/back-up.md"
-DEPLOYMENT = "docs/reference/deployment.md"
-MEMBER = "docs/how-to/operating/run-the-member.md"
-MONITOR = "docs/how-to/operating/monitor.md"
-RECOVER = "docs/how-to/operating/recover.md"
-REPAIRS = "docs/reference/repairs.md"
-RESTART = "docs/how-to/operating/upgrade.md"
-SERVERS = "docs/how-to/operating/change-servers.md"
-TLS = "docs/how-to/operating/tls.md"
-TUTORIAL = "docs/tutorial/celery.md"
+AUTOPILOT = "docs/operate/members.md"
+BACKUP = "docs/operate/backups.md"
+DEPLOYMENT = "docs/deploy/systemd.md"
+MEMBER = "docs/processes/run-a-member.md"
+MONITOR = "docs/operate/monitor.md"
+RECOVER = "docs/operate/repair.md"
+REPAIRS = "docs/operate/repair.md"
+RESTART = "docs/upgrade.md"
+SERVERS = "docs/operate/members.md"
+TLS = "docs/deploy/tls.md"
+TUTORIAL = "docs/start/celery.md"
 READY = "URL for your settings"
 SUMS = """
 from tasks import app

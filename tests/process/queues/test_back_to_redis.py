@@ -5,7 +5,7 @@ import re
 from harness.pages import Terminal, block
 from harness.waiting import wait_until
 
-PAGE = "docs/how-to/building/coming-from-redis.md"
+PAGE = "docs/redis/moving.md"
 URL = "rafthttp://127.0.0.1:8100"
 
 SHOP = """

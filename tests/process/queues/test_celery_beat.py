@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 open_site = celery_sites.open_site
 
-PAGE = "docs/how-to/building/run-celery-beat.md"
+PAGE = "docs/redis/celery.md"
 SENDS = "this beat now sends"
 STANDS_BY = "this beat stands by"
 OFTEN = {"often": {"task": "work", "args": ["beat"], "schedule": 1}}

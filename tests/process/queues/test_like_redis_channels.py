@@ -86,7 +86,7 @@ def test_every_public_method_is_compared_or_shared_or_in_the_table():
         parameters = inspect.signature(method).parameters.values()
         return [(parameter.name, parameter.kind, parameter.default) for parameter in parameters]
 
-    page = (ROOT / "docs/reference/adapters.md").read_text()
+    page = (ROOT / "docs/redis/moving.md").read_text()
     rows = "".join(re.findall(r"(?m)^\| Channels \|.*", page))
     for name in list_public_methods(RedisChannelLayer):
         original = getattr(RedisChannelLayer, name)

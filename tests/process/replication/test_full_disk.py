@@ -1,6 +1,6 @@
 """The disk of one node of three is full while it serves: the others go on, and it comes back.
 
-The tests recover the node as docs/how-to/operating/troubleshoot.md says: free space, and start
+The tests recover the node as docs/operate/troubleshoot.md says: free space, and start
 it again.
 """
 
@@ -124,7 +124,7 @@ def test_a_node_with_a_full_disk_stops_and_comes_back(
         if not node.running:
             break
         writing.do(f"full-{number}", 1, others)
-    assert_shows(block("docs/how-to/operating/troubleshoot.md", "has stopped"), has_ended(node))
+    assert_shows(block("docs/operate/troubleshoot.md", "has stopped"), has_ended(node))
     writing.do("without", 60, others)
 
     # Nothing was done about it: it says so once more, or, where the others have compacted what it

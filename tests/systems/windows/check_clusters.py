@@ -282,7 +282,7 @@ def test_dev_says_why_the_member_of_a_wsgi_site_does_not_start(laptop):
 
 
 def test_the_cluster_of_the_testing_guide_passes(laptop):
-    guide = (ROOT / "docs/how-to/building/test-your-application.md").read_text("utf-8")
+    guide = (ROOT / "docs/state/testing.md").read_text("utf-8")
     blocks = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     (test,) = (block for block in blocks if "TestCluster(" in block)
     laptop.write("test_cluster.py", test)

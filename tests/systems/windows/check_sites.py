@@ -10,9 +10,9 @@ import pytest
 
 from harness.systems.windows import ROOT, block, free_address, request, wait_until
 
-DJANGO = "docs/tutorial/django.md"
-FLASK = "docs/tutorial/flask.md"
-FASTAPI = "docs/tutorial/application.md"
+DJANGO = "docs/start/django.md"
+FLASK = "docs/start/django.md"
+FASTAPI = "docs/start/fastapi.md"
 
 IN_MEMORY = """
 import pytest

@@ -137,7 +137,7 @@ class Cache(BaseCache):
             raise AttributeError(
                 f"{type(self).__name__!r} object has no attribute {name!r}: this part of"
                 " django-redis needs Redis. Keep a cache with Redis for the code that uses it, or"
-                " rewrite that code; see docs/how-to/building/coming-from-redis.md"
+                " rewrite that code; see docs/redis/moving.md"
             )
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:

@@ -23,7 +23,7 @@ from rafthttp.raft.support import green_threads
 LARGE_BYTES: Final = 16 << 10
 """The check of a smaller value takes only some microseconds."""
 SIZE_BYTES_MAX: Final = 16 << 20
-"""The bound for the whole process, which `docs/reference/your-process.md` states."""
+"""The bound for the whole process, which `docs/processes/your-process.md` states."""
 _ENTRY_BYTES: Final = 6 << 10
 """What an entry counts beside its value. That is enough for the longest name, and its identity."""
 _OFFERS_MAX: Final = 2048

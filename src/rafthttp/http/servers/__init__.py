@@ -11,7 +11,7 @@ socket of a connection, which `Upgrade: raft` needs. To add one:
    alone. When the server stops, call `PendingResponse.stop` for each request in progress, and
    close the streams.
 2. Add a row to `SERVERS` in `harness/servers/table.py`, and the same row to the table in
-   `docs/reference/servers.md`. `tests/http/servers/test_servers_table.py` runs each cell of it.
+   `docs/processes/web-servers.md`. `tests/http/servers/test_servers_table.py` runs each cell of it.
 
 Nothing else has to change. Modules import only the web server they are for.
 """

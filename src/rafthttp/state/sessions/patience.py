@@ -1,4 +1,4 @@
-"""`Patience`: how long a call waits for the cluster (docs/reference/timeouts.md).
+"""`Patience`: how long a call waits for the cluster (docs/state/errors.md).
 
 Each call has one of three values: `FAIL_FAST`, `OUTLAST_RESTART` or `OUTLAST_OUTAGE`. A method of
 the client, the node or an adapter's `AdapterCluster` chooses it, and passes it down as an argument.

@@ -22,7 +22,7 @@ ARGUMENT_DEPTH_MAX: Final = 100
 DEPTH_MAX: Final = 128
 """The same for fields and results, which must have room around an argument that was accepted."""
 
-WHAT_TO_USE: Final = "use str, a dataclass, or another type that docs/reference/values.md lists"
+WHAT_TO_USE: Final = "use str, a dataclass, or another type that docs/state/values.md lists"
 
 _INTEGER: Final = 0
 """The extension type of an integer beyond 64 bits: big-endian, in two's complement."""

@@ -295,7 +295,7 @@ def _report(kind: str, instead: str) -> None:
         "A snapshot cannot keep a %s of the state exactly, so an equal %s takes its place, as in"
         " raft-http 0.2. After the upgrade, no snapshot can be taken while the state has a new one."
         " Name the class in the field's annotation, or let the command store a value that"
-        " docs/reference/values.md lists",
+        " docs/state/values.md lists",
         kind,
         instead,
     )

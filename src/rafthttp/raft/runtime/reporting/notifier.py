@@ -1,7 +1,7 @@
 """Report changes of a server to the log, to observers and to iterators over the leader.
 
 Nothing here waits for a reader. Only this module puts a `Reason` into words, for logs and errors.
-`event` names the log lines that programs may rely on (docs/reference/metrics-and-logs.md).
+`event` names the log lines that programs may rely on (docs/operate/metrics.md).
 """
 
 from __future__ import annotations

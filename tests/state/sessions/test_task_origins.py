@@ -154,6 +154,15 @@ async def test_a_task_is_refused_if_both_attempts_have_the_same_arguments(way):
         await site.call(2 * price)
 
 
+async def test_two_attempts_with_one_conversion_must_agree_in_the_types_of_their_parts(way):
+    site = Site(int, 450, way)
+    site.release(Price)
+    with site.attempt() as price:
+        await site.call(price, 0, "by card")
+    with site.attempt() as price, pytest.raises(RequestReusedError):
+        await site.call(price, 0, 7)
+
+
 async def test_a_task_is_refused_if_the_release_has_not_converted_its_arguments(way):
     site = Site(int | None, None, way)
     with site.attempt():

@@ -7,7 +7,9 @@ paths that are hardly ever taken.
 from __future__ import annotations
 
 import ast
+import re
 import tomllib
+from abc import ABCMeta
 from collections.abc import Iterator
 from enum import Enum
 from importlib import import_module
@@ -67,6 +69,41 @@ def classes_with_keywords(tree: ast.AST) -> list[str]:
     ]
 
 
+def checked_classes(tree: ast.AST) -> set[str]:
+    """Return the names of the classes in `isinstance`, `issubclass` and patterns."""
+    tested: list[ast.AST] = []
+    for node in ast.walk(tree):
+        match node:
+            case ast.Call(ast.Name("isinstance" | "issubclass"), [_, classes]):
+                tested += ast.walk(classes)
+            case ast.MatchClass():
+                tested.append(node.cls)
+    names = (getattr(node, "id", None) or getattr(node, "attr", None) for node in tested)
+    return set(filter(None, names))
+
+
+@pytest.mark.slow
+def test_nothing_is_tested_against_a_compiled_class_with_an_abstract_base() -> None:
+    """Such a class shares the cache of its base, so each of the two gets the other's answers."""
+    abstract = set()
+    for path in COMPILED:
+        module = import_module(".".join(path.relative_to(ROOT / "src").with_suffix("").parts))
+        abstract |= {
+            name
+            for name, value in vars(module).items()
+            if isinstance(value, ABCMeta) and value.__module__ == module.__name__
+        }
+    assert "TypedFSM" in abstract
+    named = re.compile(rf"\b({'|'.join(abstract)})\b")
+    sources = {path: path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py")}
+    wrong = {
+        path.name: found
+        for path, source in sources.items()
+        if named.search(source) and (found := abstract & checked_classes(ast.parse(source)))
+    }
+    assert wrong == {}
+
+
 def test_nothing_public_is_compiled() -> None:
     """Extension classes cannot be subclassed, copied or weakly referenced as others can.
 
@@ -108,3 +145,5 @@ def test_what_is_looked_for_is_found() -> None:
     assert reused_names(tree) == ["f: e"]
     assert yields_in_handlers(tree) == ["f"]
     assert classes_with_keywords(ast.parse("class A(B, frozen=True): pass")) == ["A"]
+    tests = "isinstance(x, A | m.B)\nissubclass(C, (D,))\nmatch x:\n case E(): pass"
+    assert checked_classes(ast.parse(tests)) == {"A", "m", "B", "D", "E"}

@@ -60,7 +60,7 @@ def test_the_command_names_what_to_install_when_the_service_is_not_installed(mis
     assert done.returncode == 1
     assert done.stderr == (
         f"rafthttp: the package {missing} is missing; install the service and its commands"
-        " with: pip install 'raft-http[server]'\n"
+        " with: pip install uvicorn starlette httpx prometheus-client sortedcontainers\n"
     )
 
 
@@ -118,3 +118,10 @@ def test_links_in_the_text_for_a_package_index_lead_somewhere(wheel: Path) -> No
     links = re.findall(r"\]\(([^)]+)\)", text)
     assert "https://github.com/hashicorp/raft" in links
     assert [link for link in links if not link.startswith(("https://", "#"))] == []
+
+
+def test_no_message_advises_to_install_this_project_by_its_name() -> None:
+    """It is on no index, so that would find a stranger's package, or none."""
+    sources = (Path(__file__).parents[1] / "src").rglob("*.py")
+    advice = re.compile(r"pip install\W+raft-http|raft-http\[")
+    assert [path.name for path in sources if advice.search(path.read_text("utf-8"))] == []

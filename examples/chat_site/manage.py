@@ -1,7 +1,7 @@
 #!/usr/bin/env python
 """A Django site with sessions, a Celery task and a chat, and without Redis.
 
-pip install 'raft-http[celery,channels,dev]'
+pip install '../..[celery,channels,dev]'
 uvicorn chat.asgi:application
 celery -A chat.tasks worker
 

@@ -33,9 +33,7 @@ try:
     from cachelib import BaseCache
     from cachelib.serializers import BaseSerializer
 except ImportError as error:
-    raise ImportError(
-        "rafthttp.contrib.cachelib needs cachelib: pip install 'raft-http[cachelib]'"
-    ) from error
+    raise ImportError("rafthttp.contrib.cachelib needs cachelib: pip install cachelib") from error
 
 __all__ = ["Cache"]
 

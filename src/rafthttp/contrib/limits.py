@@ -33,7 +33,7 @@ try:
     from limits.storage.base import SlidingWindowCounterSupport as SlidingSupport
 except ImportError as error:
     raise ImportError(
-        "rafthttp.contrib.limits needs limits 4.1 or newer: pip install 'raft-http[limits]'"
+        "rafthttp.contrib.limits needs limits 4.1 or newer: pip install 'limits>=4.1'"
     ) from error
 
 __all__ = ["AsyncStorage", "Storage"]

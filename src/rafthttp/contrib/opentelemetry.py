@@ -33,7 +33,7 @@ try:
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
         "rafthttp.contrib.opentelemetry needs the API of OpenTelemetry:"
-        " pip install 'raft-http[opentelemetry]'",
+        " pip install opentelemetry-api",
         name=error.name,
     ) from error
 

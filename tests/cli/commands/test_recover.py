@@ -231,7 +231,7 @@ def test_without_its_packages_the_keys_of_the_service_are_left_unchanged(
         patch.setitem(sys.modules, "rafthttp.kv.state", None)
         code, _, err = run(capsys, "--data-dir", data_dir, "--servers", file)
     assert code == 1
-    assert "raft-http[server]" in err
+    assert "sortedcontainers" in err
     assert state(data_dir) == before
     assert run(capsys, "--data-dir", data_dir, "--servers", file)[0] == 0
     assert data_of(data_dir) == {"a": b"3", "b": b"2"}

@@ -1,1 +1,1 @@
-"""The commands for any cluster. They need no package beyond `pip install raft-http`."""
+"""The commands for any cluster. They need no optional package."""

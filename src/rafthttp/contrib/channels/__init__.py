@@ -6,7 +6,7 @@ except ModuleNotFoundError as error:
     if (error.name or "").partition(".")[0] not in ("channels", "django"):
         raise
     raise ModuleNotFoundError(
-        "rafthttp.contrib.channels needs Channels: pip install 'raft-http[channels]'",
+        "rafthttp.contrib.channels needs Channels: pip install channels",
         name=error.name,
     ) from error
 

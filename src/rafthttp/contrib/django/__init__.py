@@ -10,7 +10,7 @@ except ModuleNotFoundError as error:
     if (error.name or "").partition(".")[0] != "django":
         raise
     raise ModuleNotFoundError(
-        "rafthttp.contrib.django needs Django: pip install 'raft-http[django]'", name="django"
+        "rafthttp.contrib.django needs Django: pip install django", name="django"
     ) from error
 
 __all__ = ["Cache", "LockError", "LockNotOwnedError", "MemoryCache", "ignored_errors"]

@@ -70,7 +70,8 @@ if __name__ == "__main__":
     parser.add_argument("--sessions", type=int, default=0)
     options = parser.parse_args()
     if options.tcp:
-        patch("rafthttp.client.nearby_member.connect_to_signpost", lambda name: None).start()
+        namer = "rafthttp.client.nearby_member.make_socket_name"
+        patch(namer, return_value="\0rafthttp-unused").start()
     for line in sys.stdin:
         count = _count_calls(options.sessions, **json.loads(line))
         print(json.dumps({"calls": count}), flush=True)

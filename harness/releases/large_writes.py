@@ -52,8 +52,8 @@ def main() -> None:
     value = os.urandom(int(size))
     with ExitStack() as stack:
         if route == "tcp":
-            finder = "rafthttp.client.nearby_member.connect_to_signpost"
-            stack.enter_context(patch(finder, lambda _: None))
+            namer = "rafthttp.client.nearby_member.make_socket_name"
+            stack.enter_context(patch(namer, return_value="\0rafthttp-unused"))
         clients = [stack.enter_context(Client([address], timeout=120)) for _ in range(int(count))]
         pool = stack.enter_context(ThreadPoolExecutor(len(clients)))
         list(pool.map(lambda client: client.cache.set("small", 1), clients))

@@ -213,7 +213,7 @@ async def _port_closes_between_long_commands(hosts: LinkedHosts) -> None:
     hosts.check_elections(1)
 
 
-async def _lost_without_witnesses(hosts: LinkedHosts, *, has_tls: bool) -> None:
+async def _lost_without_probers(hosts: LinkedHosts, *, has_tls: bool) -> None:
     await hosts.begin(7)  # no idle connection is left
     hosts.network.has_large_handshakes = has_tls
     if not has_tls:
@@ -464,14 +464,14 @@ async def _follower_cannot_dial(hosts: LinkedHosts) -> None:
     hosts.check_elections(0)
 
 
-async def _port_closes_with_one_witness(hosts: LinkedHosts) -> None:
+async def _port_closes_with_one_prober(hosts: LinkedHosts) -> None:
     await hosts.begin()
-    witness, *earlier_hosts = hosts.others
+    prober, *earlier_hosts = hosts.others
     for host in earlier_hosts:
         _act_as_go_member(host)
     hosts.network.close_port(hosts.leader.host, "refuses")
     await hosts.wait(10)
-    await hosts.check_status("All servers are healthy", witness, f"host of {hosts.leader.id}")
+    await hosts.check_status("All servers are healthy", prober, f"host of {hosts.leader.id}")
     hosts.check_elections(0)
 
 
@@ -545,8 +545,8 @@ SITUATIONS: Final[dict[str, Situation]] = {
     "proxy stops between long commands": _port_closes_between_long_commands,
     "large calls are lost": _large_calls_are_lost,
     "large packets are lost": _large_packets_are_lost,
-    "large packets are lost, with TLS": partial(_lost_without_witnesses, has_tls=True),
-    "large packets are lost, to members in Go": partial(_lost_without_witnesses, has_tls=False),
+    "large packets are lost, with TLS": partial(_lost_without_probers, has_tls=True),
+    "large packets are lost, to members in Go": partial(_lost_without_probers, has_tls=False),
     "leader is lost at 180 ms": partial(_distant_leader_is_lost, 0.18),
     "leader is lost at 300 ms": partial(_distant_leader_is_lost, 0.3),
     "streams open slowly": _streams_open_slowly,
@@ -570,7 +570,7 @@ SITUATIONS: Final[dict[str, Situation]] = {
     "follower loses large packets": _follower_loses_large_packets,
     "follower's port closes": _followers_port_closes,
     "follower cannot dial": _follower_cannot_dial,
-    "proxy stops, with one witness": _port_closes_with_one_witness,
+    "proxy stops, with one prober": _port_closes_with_one_prober,
     "large calls are lost, with TLS": _large_calls_and_handshakes_are_lost,
     "one link is cut": _one_link_is_cut,
     "no other can win": _no_other_can_win,

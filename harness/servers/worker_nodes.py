@@ -17,7 +17,7 @@ from rafthttp import Node
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
-from rafthttp.host.role import Facts, Occasion, ProcessRole
+from rafthttp.host.role import Facts, ProcessRole, Trigger
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -49,7 +49,7 @@ class WorkerNode(Node[Any], Generic[_S]):
             await start_worker(stack, tasks)
 
         self._runner._start_worker = start_both  # type: ignore[method-assign]
-        self._runner._facts = Facts(Occasion.START, given=ProcessRole.WORKER)
+        self._runner._facts = Facts(Trigger.START, given=ProcessRole.WORKER)
         self._runner.start = self._runner.lifetime.start  # type: ignore[method-assign]
 
     async def _start_member(self, stack: AsyncExitStack) -> None:

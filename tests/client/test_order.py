@@ -73,7 +73,7 @@ async def test_a_client_with_a_url_tries_no_local_socket_between_two_searches(
     monkeypatch, pause_seconds, expected
 ):
     monkeypatch.setattr(nearby_member, "_ABSENT_SECONDS", pause_seconds)
-    monkeypatch.setattr(nearby_member, "connect_to_signpost", lambda _: None)
+    monkeypatch.setattr(nearby_member, "connect_to_advertisement", lambda _: None)
     sender = Sender(ClientSettings.of(ListedMembers([OWN, SECOND]), None, None, "/raft", None, 60))
     asked = []
 

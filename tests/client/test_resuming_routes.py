@@ -149,7 +149,7 @@ async def use_local_socket(stack, node, own_host):
 @asynccontextmanager
 async def connected(route, monkeypatch):
     """Yield a member, and a caller whose attempts are too long for any load to end them."""
-    monkeypatch.setattr(nearby_member, "connect_to_signpost", lambda _: None)
+    monkeypatch.setattr(nearby_member, "connect_to_advertisement", lambda _: None)
     if route == "request":
         monkeypatch.setattr(streams, "CONNECTIONS_MAX", 0)
     async with AsyncExitStack() as stack:

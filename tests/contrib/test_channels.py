@@ -470,9 +470,7 @@ async def test_a_forked_child_has_its_own_channels_and_reaches_those_of_its_pare
 
 
 async def test_the_settings_of_the_manual_make_a_layer():
-    page = await run_python(
-        block("docs/redis/channels.md", "CHANNEL_LAYERS"), INSTALLED_APPS=[]
-    )
+    page = await run_python(block("docs/redis/channels.md", "CHANNEL_LAYERS"), INSTALLED_APPS=[])
     layer = import_string(page.CHANNEL_LAYERS["default"]["BACKEND"])()
     channel = await joined(layer)
     await layer.group_send("room", message(1))

@@ -15,7 +15,7 @@ from rafthttp.contrib.clients import cluster_for, expect_blocked_loop
 from rafthttp.contrib.members import find_members
 from rafthttp.host.guesses import callers
 from rafthttp.host.place import origin
-from rafthttp.host.role import Occasion, ProgramKind
+from rafthttp.host.role import ProgramKind, Trigger
 from rafthttp.raft.errors import ConfigError
 
 THREE = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]
@@ -153,7 +153,7 @@ def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
     monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])
-    (host := find_members([], None)._host).serve(Occasion.REQUEST, ProgramKind.TEST)
+    (host := find_members([], None)._host).serve(Trigger.REQUEST, ProgramKind.TEST)
     assert (host.settings().address, host.private_place) == (THREE[1], None)
     assert not host.is_wsgi_worker
 

@@ -145,6 +145,7 @@ def test_the_earlier_release_heals_copies_that_have_all_skipped_a_call() -> None
 
 @pytest.mark.wide
 def test_random_releases_with_marks_keep_every_value() -> None:
+    """A run fails if a read or an activation differs from the value that `model` has computed."""
     report = simulate_mark_seeds(range(2))
     assert not report.failures
     cases = missing(report, "trial", "late call applied", "marks deleted", "restore")

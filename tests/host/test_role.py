@@ -15,9 +15,9 @@ from rafthttp.host.role import (
     WITH_MEMBER,
     Facts,
     Guesses,
-    Occasion,
     ProcessRole,
     ProgramKind,
+    Trigger,
     decide,
     given_role,
 )
@@ -81,10 +81,10 @@ call      test        data                    client
 
 @pytest.mark.parametrize("row", TABLE.strip().splitlines(), ids=lambda row: "-".join(row.split()))
 def test_the_table_of_roles(row):
-    (occasion, caller, *words), expected = row.rpartition("  ")[0].split(), row.rpartition("  ")[2]
+    (trigger, caller, *words), expected = row.rpartition("  ")[0].split(), row.rpartition("  ")[2]
     guesses = Guesses(ProgramKind[caller.upper()], "tests" in words, "blocks" in words)
     known = {key: one for word in words for key, one in WORDS.get(word, {}).items()}
-    facts = Facts(Occasion[occasion.upper()], guesses=guesses, **known)
+    facts = Facts(Trigger[trigger.upper()], guesses=guesses, **known)
     if expected in set(ProcessRole):
         assert decide(facts).role == expected
     else:
@@ -93,12 +93,12 @@ def test_the_table_of_roles(row):
 
 
 def all_facts():
-    for occasion, caller, workers, *flags in itertools.product(
-        Occasion, ProgramKind, (None, False, True), *[(False, True)] * 7
+    for trigger, caller, workers, *flags in itertools.product(
+        Trigger, ProgramKind, (None, False, True), *[(False, True)] * 7
     ):
         is_test, blocks, has_data, *others = flags
         guesses = Guesses(caller, is_test, blocks)
-        yield Facts(occasion, None, guesses, workers, "/data" * has_data, *others)
+        yield Facts(trigger, None, guesses, workers, "/data" * has_data, *others)
 
 
 def role_for(facts):
@@ -114,7 +114,7 @@ def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_
         assert not (facts.is_reserved and facts.data_dir and role is ProcessRole.MEMBER), facts
         assert not (facts.has_reached_member and role is ProcessRole.TEST), facts
         is_script_with_client = facts.guesses[:2] == (ProgramKind.TEST, False)
-        if is_script_with_client and facts.data_dir and facts.occasion is not Occasion.START:
+        if is_script_with_client and facts.data_dir and facts.trigger is not Trigger.START:
             assert role not in (
                 *WITH_MEMBER,
                 ProcessRole.WORKER,
@@ -133,9 +133,9 @@ def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_
     ],
 )
 def test_a_given_role_comes_before_every_guess(given, roles):
-    for occasion, role in zip(Occasion, roles, strict=True):
+    for trigger, role in zip(Trigger, roles, strict=True):
         for caller in ProgramKind:
-            facts = Facts(occasion, ProcessRole(given), Guesses(caller, True), data_dir="/d")
+            facts = Facts(trigger, ProcessRole(given), Guesses(caller, True), data_dir="/d")
             assert role_for(facts) == role
             assert role_for(replace(facts, is_reserved=True)) == (
                 None if given == "member" else role

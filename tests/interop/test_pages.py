@@ -58,9 +58,7 @@ def test_the_go_member_of_the_page_joins(
         go http.Serve(listener, nil)
     """
     with Terminal(tmp_path, {"10.0.0.1:8000": cluster.members[0].address}) as terminal:
-        run_go(
-            terminal, imports, serve + block("docs/embed/go.md", "layer.Join")
-        )
+        run_go(terminal, imports, serve + block("docs/embed/go.md", "layer.Join"))
 
 
 def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: Path) -> None:

@@ -183,7 +183,7 @@ class Worker:
 
     async def _send_next_step(self, delivery: Delivery) -> None:
         body = b"plain after %s in delivery %d" % (delivery.body, delivery.number)
-        call = calls.put(FULL_QUEUE, body, length_max=records.UNLIMITED, is_sequel=True)
+        call = calls.put(FULL_QUEUE, body, length_max=records.UNLIMITED, is_follow_up=True)
         try:
             with patiently():
                 await self._node._send_message(call)

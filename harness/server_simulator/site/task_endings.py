@@ -67,7 +67,7 @@ class TaskEndings(RenamedTasks):
             if self._message_by_text.setdefault(text, message) != message:
                 self._fail(f"once: {text} was sent once, and has become two messages")
             if name == "sending":
-                await self._send_task(node, "sequel")
+                await self._send_task(node, "follow-up")
             elif name == "outage" and is_first_run:
                 await self._send_into_outage(host, node)
             elif name == "interrupted" and is_first_run:
@@ -108,11 +108,11 @@ class TaskEndings(RenamedTasks):
 
     async def _send_into_outage(self, host: Host, node: Node) -> None:
         """Let all disks hang, so that a call's entry is stored only after its timeout."""
-        await self._send_task(node, "sequel")  # so the next call need not open a session first
+        await self._send_task(node, "follow-up")  # so the next call need not open a session first
         for member in self.hosts.all:
             member.disk.hung_until = self._loop.now + 1.5 * host.node_timeout
         try:
-            await self._send_task(node, "sequel")
+            await self._send_task(node, "follow-up")
         except CALL_ERRORS as error:
             self._fail(f"outage: the call of a task has raised {error!r}")
 

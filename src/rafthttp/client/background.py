@@ -14,10 +14,10 @@ from contextvars import Context
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from rafthttp.client.errand import Errand
 from rafthttp.client.known_cluster import LastCluster
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
+from rafthttp.client.submitted_call import SubmittedCall
 from rafthttp.interpreter.exit_hooks import at_exit, cancel_at_exit
 from rafthttp.interpreter.generations import generation
 from rafthttp.raft.errors import ShutdownError
@@ -88,25 +88,25 @@ class Background:
         Raises:
             ShutdownError: the client was closed; definite if that was before this call.
         """
-        errand = Errand(partial(work, self.sender))
+        submitted = SubmittedCall(partial(work, self.sender))
         try:
-            self._start(errand.start)
-            return errand.wait()
+            self._start(submitted.start)
+            return submitted.wait()
         finally:
             if cancels:
-                errand.cancel()
+                submitted.cancel()
 
     async def run_on_loop(
         self, work: Callable[[Sender], Coroutine[Any, Any, _T]], *, cancels: bool = True
     ) -> _T:
         """Do the same as `run`, and let the running event loop wait."""
-        errand = Errand(partial(work, self.sender))
+        submitted = SubmittedCall(partial(work, self.sender))
         try:
-            self._start(errand.start)
-            return await errand.wait_on_loop()
+            self._start(submitted.start)
+            return await submitted.wait_on_loop()
         finally:
             if cancels:
-                errand.cancel()
+                submitted.cancel()
 
     def post(self, function: Callable[[], object], *, starts: bool = False) -> None:
         """Call a function on the thread soon, if that runs. With `starts`, do so as `run` does."""

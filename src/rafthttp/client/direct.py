@@ -23,10 +23,10 @@ from rafthttp.client.attempts import (
 )
 from rafthttp.client.background import Background
 from rafthttp.client.connection import CallConnection, Frame
-from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
+from rafthttp.client.submitted_call import closed_during_call
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest

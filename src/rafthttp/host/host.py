@@ -41,9 +41,9 @@ from rafthttp.host.role import (
     Decision,
     Facts,
     Guesses,
-    Occasion,
     ProcessRole,
     ProgramKind,
+    Trigger,
     decide,
     given_role,
     is_task_worker,
@@ -188,20 +188,20 @@ class Host:
         role = self.run_role
         return role not in WITH_MEMBER and (role in WITH_LINK or bool(self._read_workers_setting()))
 
-    def facts(self, occasion: Occasion, caller: ProgramKind | None = None) -> Facts:
+    def facts(self, trigger: Trigger, caller: ProgramKind | None = None) -> Facts:
         """Collect what `decide` needs. Call this in the task that uses the node, as for `guess`."""
         given = None if Host.is_member_process else given_role()
-        has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
+        has_copy = trigger in (Trigger.START, Trigger.LIFESPAN)
         if given is not None:
             starts_member = given is ProcessRole.MEMBER and has_copy
             return Facts(
-                occasion, given, is_reserved=starts_member and self.reservation() is not None
+                trigger, given, is_reserved=starts_member and self.reservation() is not None
             )
-        guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
+        guesses = Guesses() if Host.is_member_process else guess(trigger, caller)
         if guesses.blocks_loop and not self.may_choose_workers():
             guesses = guesses._replace(blocks_loop=False)
         facts = Facts(
-            occasion,
+            trigger,
             guesses=guesses,
             has_reached_member=has_reached_member(),
             is_member_process=Host.is_member_process,
@@ -233,11 +233,11 @@ class Host:
         finally:
             del self._run_roles[own_generation]
 
-    def serve(self, occasion: Occasion, caller: ProgramKind | None = None) -> None:
+    def serve(self, trigger: Trigger, caller: ProgramKind | None = None) -> None:
         """Choose the role for a request or a call, if this process is only a client so far."""
         if self.role is not ProcessRole.CLIENT:
             return
-        decision = self.fixed_role or decide(self.facts(occasion, caller))
+        decision = self.fixed_role or decide(self.facts(trigger, caller))
         if decision.role is ProcessRole.TEST:
             self.run_on_thread(None)
         elif decision.role is ProcessRole.WORKER_WITHOUT_COPY and not HAS_MEMBER_PROCESS:

@@ -52,7 +52,7 @@ _SELECTABLE_ROLES: Final = (
 )
 
 
-class Occasion(Enum):
+class Trigger(Enum):
     """When a process needs a role."""
 
     START = auto()
@@ -105,7 +105,7 @@ class Facts:
         is_member_process: whether this is the member process of some node.
     """
 
-    occasion: Occasion
+    trigger: Trigger
     given: ProcessRole | None = None
     guesses: Guesses = Guesses()  # noqa: RUF009 - it cannot be changed
     workers: bool | None = None
@@ -131,7 +131,7 @@ def decide(facts: Facts) -> Decision:
         ConfigError: the given role does not fit, or a test client would start a real member.
         DirectoryInUseError: a test would change a real state.
     """
-    has_copy = facts.occasion in (Occasion.START, Occasion.LIFESPAN)
+    has_copy = facts.trigger in (Trigger.START, Trigger.LIFESPAN)
     if facts.is_member_process:
         return _decide_in_member_process(facts, has_copy=has_copy)
     if facts.given is not None:
@@ -148,7 +148,7 @@ def _decide_in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
 
 
 def _decide_as_given(role: ProcessRole, facts: Facts, *, has_copy: bool) -> Decision:
-    occasion = facts.occasion
+    trigger = facts.trigger
     reason = f"it was given the role {role}"
     if role is ProcessRole.MEMBER and facts.is_reserved:
         raise ConfigError(
@@ -162,11 +162,11 @@ def _decide_as_given(role: ProcessRole, facts: Facts, *, has_copy: bool) -> Deci
         )
     if has_copy or role is ProcessRole.TEST:
         return Decision(role, reason)
-    if occasion is Occasion.REQUEST and role is ProcessRole.MEMBER:
+    if trigger is Trigger.REQUEST and role is ProcessRole.MEMBER:
         raise ConfigError(
             f"{VARIABLE} is member, and this application needs a member process. Choose worker"
         )
-    is_worker = occasion is Occasion.REQUEST and role is ProcessRole.WORKER
+    is_worker = trigger is Trigger.REQUEST and role is ProcessRole.WORKER
     return Decision(ProcessRole.WORKER_WITHOUT_COPY if is_worker else ProcessRole.CLIENT, reason)
 
 
@@ -190,7 +190,7 @@ def _decide_with_copy(facts: Facts) -> Decision:
         return Decision(ProcessRole.GUEST, "it is no web server, and a member process runs")
     if facts.data_dir and (facts.is_reserved or facts.finds_member):
         raise live_member_error(facts.data_dir)
-    is_test_client = facts.occasion is Occasion.LIFESPAN and caller is ProgramKind.TEST
+    is_test_client = facts.trigger is Trigger.LIFESPAN and caller is ProgramKind.TEST
     if facts.data_dir and is_test_client and not is_test:
         raise ConfigError(
             f"no member runs here, and a test client starts none on the data directory"

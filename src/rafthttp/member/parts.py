@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -279,17 +279,11 @@ class NodeParts:
         return await self.raft.hand_over(timeout=seconds)
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
-        """Start the background tasks. `stack` ends them, and shuts the server down between them."""
+        """Start the background tasks, and leave the whole stop to `stack`."""
         tasks = self.tasks
         tasks.keep(_MEMBERSHIP_TASK, self._handle_change_requests)
-        stack.push_async_callback(_finish_tasks, tasks)
-        stack.push_async_callback(self.requests.close)
-        stack.push_async_callback(self.raft.shutdown)
-        if self.copy is not None:  # also if the event loop ends without a call of `stop`
-            stack.callback(self.copy.snapshots.take_at_shutdown, self.snapshot_seconds)
-        stack.push_async_callback(self.leader_client.close)
-        stack.push_async_callback(self.monitor.close)
-        stack.push_async_callback(partial(tasks.close, but=_MEMBERSHIP_TASK))
+        for step in reversed(self._list_stop_steps()):  # the stack runs the last one first
+            stack.push_async_callback(step)
         tasks.keep("follows the leader", self.requests.watch_leader)
         tasks.keep("looks for a second cluster", self.meetings.run)
         tasks.keep("measures the load", self.monitor.run, is_needed=False)
@@ -297,7 +291,6 @@ class NodeParts:
         tasks.keep("chooses its successor", self.succession.run, is_needed=False)
         tasks.keep("watches its links", self.succession.watch_links, is_needed=False)
         if (tls_trials := self.monitor.reporter.tls_trials) is not None:
-            stack.push_async_callback(tls_trials.close)
             tasks.keep("tries its TLS links", tls_trials.run, is_needed=False)
         if (tls_files := self.monitor.reporter.tls_files) is not None:
             warn = partial(warn_of_ends, self.raft.id, tls_files)
@@ -318,6 +311,26 @@ class NodeParts:
             self.copy.start(tasks)
         if self.clock is not None:
             tasks.keep("removes expired keys", partial(self.clock.remove_expired, self.raft))
+
+    def _list_stop_steps(self) -> list[Callable[[], Awaitable[object]]]:
+        """Return the steps of a stop in order. Each runs even if an earlier one has failed."""
+        tls_trials = self.monitor.reporter.tls_trials
+        return [
+            *([] if tls_trials is None else [tls_trials.close]),
+            # The task for changes of membership still has to answer. It ends with the server.
+            partial(self.tasks.close, but=_MEMBERSHIP_TASK),
+            self.monitor.close,
+            self.leader_client.close,
+            self._order_last_snapshot,
+            self.raft.shutdown,
+            self.requests.close,
+            partial(_finish_tasks, self.tasks),
+        ]
+
+    async def _order_last_snapshot(self) -> None:
+        """Have the shutdown take a snapshot, even if the event loop ends without a `stop`."""
+        if self.copy is not None:
+            self.copy.snapshots.take_at_shutdown(self.snapshot_seconds)
 
     async def keep_spare_streams_to_all(self) -> None:
         """Keep spare streams to near members, too, whose web servers may have no free worker."""

@@ -21,7 +21,7 @@ from rafthttp.host.log_lines import log_to_server
 from rafthttp.host.place.presence import is_present, show_presence
 from rafthttp.host.place.processes import master
 from rafthttp.host.place.starting import is_locked
-from rafthttp.host.role import VARIABLE, Facts, Occasion, ProcessRole, ProgramKind
+from rafthttp.host.role import VARIABLE, Facts, ProcessRole, ProgramKind, Trigger
 from rafthttp.member.data_dirs import temporary_parent
 from rafthttp.member.settings import NodeSettings
 from rafthttp.node.left_data import check_left_data
@@ -53,7 +53,7 @@ async def starting_as_only_member(
         return
     settings = arguments.with_environment(loads_tls=False)
     is_member = host.run_role is ProcessRole.MEMBER
-    is_web_worker = facts.occasion is Occasion.LIFESPAN or (
+    is_web_worker = facts.trigger is Trigger.LIFESPAN or (
         facts.guesses.caller is ProgramKind.WEB_SERVER
     )
     is_lone_script = is_member and not (is_web_worker or settings.members)

@@ -43,7 +43,7 @@ OWN_METHODS = {
     },
     "KombuMessage": {"__init__", "is_lost", "requeue_after_error", "settle"},
     "RequestMixin": {"__init_subclass__"},
-    "Transport": {"bell", "on_lost"},
+    "Transport": {"wakeup", "on_lost"},
     "WorkerStep": {"concurrency", "is_stop_requested", "tasks_in_pool"},
 }
 OWN_PARAMETERS = {"Backend.set": {"expires"}}

@@ -13,7 +13,7 @@ from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import TimedOutError
 from rafthttp.contrib.celery import main_process
-from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.celery.follow_ups import continuing
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.queues import calls

@@ -48,7 +48,7 @@ def test_neither_kind_takes_the_room_of_the_other_even_if_tasks_send_it(scope, d
     copy = limited(scope)
     for delay in delays:
         assert fill(copy, delay=delay) == 3
-        assert fill(copy, delay=delay, is_sequel=True) == 3
+        assert fill(copy, delay=delay, is_follow_up=True) == 3
 
 
 @in_one_queue_and_in_all
@@ -56,7 +56,7 @@ def test_messages_become_due_and_are_retried_in_a_full_queue(scope):
     copy = limited(scope)
     assert fill(copy) + fill(copy, delay=60) == 6
     copy.join("x", 3)
-    copy.put(b"", delay=60, is_sequel=True, length_max=records.UNLIMITED)  # as Celery retries
+    copy.put(b"", delay=60, is_follow_up=True, length_max=records.UNLIMITED)  # as Celery retries
     copy.settle("x", "retry", pause=60)
     assert copy.figures().delayed == 7
     copy.wait(60)
@@ -166,7 +166,7 @@ def put_and_judge(copy, rng, name, names):
     )
     if copy.state._active_version < records.FULL_QUEUES_SINCE:
         fits = False
-    options = {"delay": delay, "is_sequel": factor == 2, "expires": rng.choice([None, None, 3])}
+    options = {"delay": delay, "is_follow_up": factor == 2, "expires": rng.choice([None, None, 3])}
     letters = copy.state.dead_letters.values()
     dead_bytes = sum(letter.cost for letter in letters if letter.queue == name == "task/mail")
     if copy.state._active_version >= records.KEPT_LETTERS_SINCE and dead_bytes >= factor * LIMIT:

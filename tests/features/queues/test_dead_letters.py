@@ -66,10 +66,10 @@ def test_a_full_room_refuses_only_new_tasks_until_the_cure(scope, cure):
     for delay in (0, 60):
         with pytest.raises(QueueFullError, match=r"3 dead letters .* Revive them .* or purge them"):
             copy.put(b"", MAIL, delay=delay)
-    fail(copy, MAIL, 3, is_sequel=True)  # a running task has twice the room
+    fail(copy, MAIL, 3, is_follow_up=True)  # a running task has twice the room
     with pytest.raises(QueueFullError, match="6 dead letters"):
-        copy.put(b"", MAIL, is_sequel=True)
-    fail(copy, MAIL, 1, is_sequel=True, length_max=records.UNLIMITED)  # its next step
+        copy.put(b"", MAIL, is_follow_up=True)
+    fail(copy, MAIL, 1, is_follow_up=True, length_max=records.UNLIMITED)  # its next step
     copy.run(Shop.order)
     copy.start("x", 1, [MAIL])
     copy.end("x", "retry")

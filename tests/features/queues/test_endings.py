@@ -130,9 +130,9 @@ def test_no_limit_refuses_the_next_step_once_all_members_know_that():
     copy.ask(calls.set_limit("q", 1))
     copy.ask(calls.set_limit(None, 1))
     with pytest.raises(QueueFullError):
-        copy.put(b"", is_sequel=True, length_max=records.UNLIMITED)
+        copy.put(b"", is_follow_up=True, length_max=records.UNLIMITED)
     copy.upgrade()
-    assert copy.put(b"", is_sequel=True, length_max=records.UNLIMITED) == 1
+    assert copy.put(b"", is_follow_up=True, length_max=records.UNLIMITED) == 1
 
 
 def test_an_update_ends_its_consumer_after_the_restore_of_an_earlier_version():

@@ -170,7 +170,7 @@ def test_the_activation_drops_no_reply_and_an_excess_goes_in_steps(version, monk
     fill(copy, ["held", *"qqqqqq"])
     copy.put(b"", "delayed", delay=60, queue_expires=0)
     copy.ask(calls.set_limit(None, 2000))
-    copy.put(b"7".rjust(100), queue_expires=0, is_sequel=True, length_max=records.UNLIMITED)
+    copy.put(b"7".rjust(100), queue_expires=0, is_follow_up=True, length_max=records.UNLIMITED)
     with pytest.raises(QueueFullError):
         copy.put(b"1", "tasks")
     copy.restart()

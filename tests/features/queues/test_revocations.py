@@ -11,7 +11,7 @@ from rafthttp.features.queues.records import REVOKED_HELD_MAX, UNLIMITED
 from rafthttp.raft.errors import QueueFullError
 
 MONTH = 30 * 86400
-RETRY = {"delay": MONTH, "is_sequel": True, "length_max": UNLIMITED}
+RETRY = {"delay": MONTH, "is_follow_up": True, "length_max": UNLIMITED}
 
 
 @pytest.fixture

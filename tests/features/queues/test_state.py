@@ -263,9 +263,9 @@ def test_a_full_queue_has_as_much_room_again_for_accepted_work(copy):
     copy.put(b"")
     with pytest.raises(QueueFullError):
         copy.put(b"")
-    copy.put(b"", is_sequel=True)
+    copy.put(b"", is_follow_up=True)
     with pytest.raises(QueueFullError):
-        copy.put(b"", is_sequel=True)
+        copy.put(b"", is_follow_up=True)
 
 
 @pytest.mark.parametrize(("delivery_error", "message_error"), [(1, 0), (0, 1)])

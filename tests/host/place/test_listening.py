@@ -48,7 +48,7 @@ def check_moved_socket(place):
         path = Path(listening.getsockname())
         assert stat.filemode(path.stat().st_mode) == "srw-------"
         assert stat.filemode(path.parent.stat().st_mode) == "drwx------"
-        # A client that has followed a signpost knows only the directory.
+        # A client that has followed an advertisement knows only the directory.
         for known in (place, MemberPlace(place.directory)):
             with known.connect(1) as sock:
                 assert sock.getpeername() == str(path)

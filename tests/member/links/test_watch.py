@@ -12,7 +12,7 @@ from rafthttp.member.links.trials import TrialAnswer
 
 
 @in_virtual_time
-async def test_a_voter_in_go_does_not_delay_the_last_witness_of_a_closed_port(monkeypatch):
+async def test_a_voter_in_go_does_not_delay_the_last_prober_of_a_closed_port(monkeypatch):
     voters = [Mock(id=name) for name in ("go", "n3", "n4", "n5")]
     monkeypatch.setattr(watch, "find_heard_voters", lambda _: voters)
     monkeypatch.setattr(watch.LinkWatch, "_find_stalled", lambda _: [])

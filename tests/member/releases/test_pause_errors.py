@@ -20,7 +20,9 @@ def is_maintenance(error):
 
 
 @pytest.mark.parametrize("is_paused", [True, False])
-async def test_a_new_client_of_an_old_member(is_paused):
+async def test_a_new_client_is_refused_by_an_old_member_and_told_of_maintenance_only_in_a_pause(
+    is_paused,
+):
     async with Node(CentShop) as node, AsyncClient(node) as client:
         await node.call(CentShop.add, 450)
         if is_paused:

@@ -215,9 +215,7 @@ app = node.mount(FastAPI())
 
 
 def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_path: Path) -> None:
-    (tmp_path / "app.py").write_text(
-        APPLICATION + block("docs/operate/monitor.md", "admin_app(")
-    )
+    (tmp_path / "app.py").write_text(APPLICATION + block("docs/operate/monitor.md", "admin_app("))
     with Terminal(tmp_path) as terminal:
         (port,) = free_ports(1)
         server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")

@@ -81,12 +81,12 @@ def test_a_starting_node_learns_from_the_settings_that_views_may_block_its_loop(
     program = """
 import celery
 from rafthttp.host.guesses import callers
-from rafthttp.host.role import ProgramKind, Occasion
+from rafthttp.host.role import ProgramKind, Trigger
 callers.is_run_without_tls = lambda: True
 app = celery.Celery()
-assert not callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
+assert not callers.guess(Trigger.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
 app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
-assert callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
+assert callers.guess(Trigger.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
 """
     Program.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
 

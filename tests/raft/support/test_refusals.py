@@ -75,7 +75,7 @@ _FOR_ANY_ROLE = {"bootstrap_cluster", "identify", "readmit", "snapshot", "write_
 ENDING = {"hand_over", "shutdown"}
 
 
-async def refused(call: Awaitable[object], error: type[RaftError]) -> RaftError:
+async def assert_yields_and_raises(call: Awaitable[object], error: type[RaftError]) -> RaftError:
     """Awaits a call that is refused, and checks that a callback ran before it was."""
     ran: list[bool] = []
     asyncio.get_running_loop().call_soon(ran.append, True)
@@ -102,7 +102,7 @@ async def test_every_call_raises_shutdown_error_after_the_shutdown() -> None:
         with pytest.raises(ShutdownError):
             raft.reload_config(ReloadableConfig.of(cluster.config(raft.id)))
         errors = await asyncio.gather(
-            *(refused(call(raft), ShutdownError) for call in CALLS.values())
+            *(assert_yields_and_raises(call(raft), ShutdownError) for call in CALLS.values())
         )
         outcomes = {name: error.outcome for name, error in zip(CALLS, errors, strict=True)}
         assert outcomes == dict.fromkeys(CALLS, Outcome.DEFINITE)
@@ -127,24 +127,24 @@ async def test_a_follower_lets_the_event_loop_run_before_it_refuses() -> None:
         leader = await cluster.leader()
         follower = next(raft for raft in cluster.rafts.values() if raft is not leader)
         for name in CALLS.keys() - _FOR_ANY_ROLE:
-            await refused(CALLS[name](follower), NotLeaderError)
+            await assert_yields_and_raises(CALLS[name](follower), NotLeaderError)
 
 
 async def test_a_leader_lets_the_event_loop_run_before_it_refuses() -> None:
     config = replace(fast_config("any"), pending_applies_max=5, entry_size_bytes_max=9)
     async with MemoryCluster(config=config) as cluster:
         leader = await cluster.leader()
-        await refused(leader.apply(b"x" * 10), EntryTooLargeError)
+        await assert_yields_and_raises(leader.apply(b"x" * 10), EntryTooLargeError)
         many = [asyncio.ensure_future(leader.apply(b"x")) for _ in range(5)]
         await asyncio.sleep(0)
-        await refused(leader.apply(b"one too many"[:9]), OverloadedError)
+        await assert_yields_and_raises(leader.apply(b"one too many"[:9]), OverloadedError)
         await asyncio.gather(*many)
-        await refused(
+        await assert_yields_and_raises(
             leader.add_voter(N9, cluster.address(cluster.ids[0])), ConfigurationChangeError
         )
         transfer = asyncio.ensure_future(leader.leadership_transfer())
         await asyncio.sleep(0)
-        await refused(leader.apply(b"meanwhile"), LeadershipTransferError)
+        await assert_yields_and_raises(leader.apply(b"meanwhile"), LeadershipTransferError)
         await transfer
 
 
@@ -170,8 +170,10 @@ async def test_a_node_lets_the_event_loop_run_before_it_refuses() -> None:
     others = {"call", "call_once", "probe", "start", "stop"}
     assert len(public_calls(Node) - others) == len(calls)
     for call in calls:
-        await refused(call(), ShutdownError)
+        await assert_yields_and_raises(call(), ShutdownError)
     async with node:
-        await refused(node.apply(bytes(node.command_size_bytes_max + 1)), EntryTooLargeError)
+        await assert_yields_and_raises(
+            node.apply(bytes(node.command_size_bytes_max + 1)), EntryTooLargeError
+        )
     for call in calls:
-        await refused(call(), ShutdownError)
+        await assert_yields_and_raises(call(), ShutdownError)

@@ -34,5 +34,5 @@ async def use_all(word):
 
 
 asyncio.run(use_all(f"{sys.argv[1]}/nearby"))
-with patch("rafthttp.client.nearby_member.connect_to_signpost", lambda _: None):
+with patch("rafthttp.client.nearby_member.make_socket_name", return_value="\0rafthttp-unused"):
     asyncio.run(use_all(f"{sys.argv[1]}/tcp"))

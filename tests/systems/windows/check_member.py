@@ -113,7 +113,7 @@ def send_signal(laptop, program_name, signal_name):
     (laptop.folder / f"{signal_name}-{program_name}").mkdir()
 
 
-def test_the_data_outlast_a_kill_and_both_keys_stop_the_member(laptop):
+def test_the_data_outlast_a_kill_and_ctrl_c_or_ctrl_break_stops_the_member_cleanly(laptop):
     address = free_address()
     flags = ("--data-dir", "my данные")
     for visits, signal_name in enumerate((None, "SIGINT", "SIGBREAK"), start=1):

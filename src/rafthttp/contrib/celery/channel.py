@@ -15,13 +15,13 @@ from queue import Empty
 from typing import Any, Final, NamedTuple, Protocol
 
 from rafthttp.client.features.queues import ClientConsumer
+from rafthttp.contrib.celery.follow_ups import read_task_id
 from rafthttp.contrib.celery.main_process import find_main_process, settle_after_stores
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.contrib.celery.replies import is_reply_queue
 from rafthttp.contrib.celery.reply_consumer import ReplyConsumer, release_unread_replies
 from rafthttp.contrib.celery.reply_readers import ReplyReaders
-from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.contrib.celery.single_runs import hold_report
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.queues.consumer import Delivery
@@ -105,7 +105,7 @@ class ConsumingChannel(PublishingChannel):
         if no_ack and self._is_for_replies(queue):
             self._replies.add(queue)
         self._update_prefetch()
-        self.connection.bell.ring()
+        self.connection.wakeup.set()
         return str(consumer_tag)
 
     def _is_for_replies(self, queue: str) -> bool:
@@ -181,11 +181,11 @@ class ConsumingChannel(PublishingChannel):
         """Return the channel's consumer of the cluster, and create it at the first call."""
         if self._consumer is None:
             arrived = self._arrived
-            ring = self.connection.bell.ring
+            wake = self.connection.wakeup.set
 
             def on_delivery(delivery: Delivery) -> None:
                 arrived.append(delivery)
-                ring()
+                wake()
 
             client = self._cluster.client
             on_lost = self.connection.on_lost
@@ -225,8 +225,8 @@ class ConsumingChannel(PublishingChannel):
     def _open_reply_consumer(self, queue: str) -> ReplyConsumer:
         name = self._prefix + queue
         release_unread_replies(name)
-        ring = self.connection.bell.ring
-        return ReplyConsumer(self._cluster.client, name, ring, self._settings.consumer_ttl)
+        wake = self.connection.wakeup.set
+        return ReplyConsumer(self._cluster.client, name, wake, self._settings.consumer_ttl)
 
     def _deliver_reply(self, queue: str) -> bool:
         """Pass one message of a reply queue to its callback, and return whether there was one."""

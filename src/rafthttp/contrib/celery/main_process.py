@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from celery.worker import state
 
+from rafthttp.contrib.celery.follow_ups import continuing, find_continued_task, is_continuing
 from rafthttp.contrib.celery.outbox import Outbox
-from rafthttp.contrib.celery.sequels import continuing, find_continued_task, is_continuing
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit

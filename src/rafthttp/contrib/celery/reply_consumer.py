@@ -37,10 +37,10 @@ class ReplyConsumer(ClientConsumer):
         arrived: The client's thread puts deliveries here. Take them only after `resume`.
     """
 
-    def __init__(self, client: Any, queue: str, ring: Callable[[], object], ttl: float) -> None:
+    def __init__(self, client: Any, queue: str, wake: Callable[[], object], ttl: float) -> None:
         self.arrived: deque[Delivery] = deque()
         self._queue = queue
-        self._ring = ring
+        self._wake = wake
         self._mutex = green_threads.thread_lock()
         self._unread_since: float | None = None
         self._is_given_up = False
@@ -49,7 +49,7 @@ class ReplyConsumer(ClientConsumer):
 
     def _keep_delivery(self, delivery: Delivery) -> None:
         self.arrived.append(delivery)
-        self._ring()
+        self._wake()
 
     def resume(self) -> bool:
         """Note that the consumer is read, and return False if it is too late for that."""

@@ -8,7 +8,7 @@ from collections import deque
 from typing import Any, Final
 
 from rafthttp.contrib.celery.failures import fail_dead_letter
-from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.celery.follow_ups import continuing
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.sessions.patience import patiently
 

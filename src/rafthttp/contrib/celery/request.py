@@ -22,10 +22,10 @@ from celery.worker import state
 from kombu.exceptions import EncodeError
 
 from rafthttp.contrib.celery.failures import fail_next_step, fail_task, read_request
+from rafthttp.contrib.celery.follow_ups import continuing
 from rafthttp.contrib.celery.handlers import run_handler
 from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.messages import KombuMessage, is_fatal
-from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.shortening import shorten_text
 from rafthttp.contrib.celery.single_runs import begin_run, end_run
 from rafthttp.contrib.celery.task_runs import has_abandoned_tasks

@@ -12,9 +12,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from rafthttp.contrib.celery.follow_ups import read_task_id
 from rafthttp.contrib.celery.main_process import settle_after_stores, store_in_background
 from rafthttp.contrib.celery.messages import KombuMessage
-from rafthttp.contrib.celery.sequels import read_task_id
 
 _reports_by_body: Final[dict[bytes, list[KombuMessage]]] = {}
 """This has the body of each running task, and the reports of its dead letter that have come."""

@@ -18,13 +18,13 @@ from kombu.exceptions import EncodeError
 from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.failures import describe_unknown_task
+from rafthttp.contrib.celery.follow_ups import continuing
 from rafthttp.contrib.celery.handlers import run_handler
 from rafthttp.contrib.celery.main_process import find_main_process, is_exit_code
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.pacing import RevocationPacer
 from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.revoking import REVOKING_COMMANDS
-from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.settings import read_backend_settings
 from rafthttp.contrib.celery.task_runs import note_stop
 from rafthttp.contrib.start_checks import check_addresses

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from celery import current_app, signals
 
+from rafthttp.contrib.celery.follow_ups import continuing, mark_fan_out
 from rafthttp.contrib.celery.handlers import run_handler, start_handler
-from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
 from rafthttp.contrib.shared_worker import Flag, SharedWorker
 from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
 from rafthttp.host.place.processes import Process

@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from kombu.transport import virtual
 
-from rafthttp.contrib.celery.bell import Bell
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.replies import ReplyDeclarations
 from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
 from rafthttp.contrib.celery.settings import read_broker_settings
+from rafthttp.contrib.celery.wakeup import Wakeup
 from rafthttp.features.queues import calls
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError, RaftError
@@ -56,10 +56,10 @@ class Transport(virtual.Transport):
         self.reply_declarations = ReplyDeclarations(self.cluster, self.prefix)
         self.private_queues: dict[str, PrivateQueue] = {}
         """These queues exist only in this process, and receive broadcasts."""
-        self._bell: Bell | None = None
+        self._wakeup: Wakeup | None = None
         """This socket pair wakes the reader of the connection when a message arrives."""
         self._loop: Any = None
-        """This is Celery's event loop, once it watches the bell."""
+        """This is Celery's event loop, once it watches the wakeup."""
         self._was_lost = False
         """This is true from the cluster's removal of a consumer until that is handled."""
 
@@ -77,11 +77,11 @@ class Transport(virtual.Transport):
         return self._url
 
     @property
-    def bell(self) -> Bell:
+    def wakeup(self) -> Wakeup:
         """The socket pair that becomes readable when a message arrives, created at first use."""
-        if self._bell is None:
-            self._bell = Bell()
-        return self._bell
+        if self._wakeup is None:
+            self._wakeup = Wakeup()
+        return self._wakeup
 
     def establish_connection(self) -> Any:
         """Check that the cluster answers and has queues.
@@ -102,26 +102,26 @@ class Transport(virtual.Transport):
         while self.private_queues:
             _, queue = self.private_queues.popitem()
             queue.close()
-        bell = self._bell
+        wakeup = self._wakeup
         loop = self._loop
-        self._bell = None
+        self._wakeup = None
         self._loop = None
-        if bell is not None:
-            if loop is not None and bell.reader.fileno() in loop.readers:
-                loop.remove(bell.reader)
-            bell.close()
+        if wakeup is not None:
+            if loop is not None and wakeup.reader.fileno() in loop.readers:
+                loop.remove(wakeup.reader)
+            wakeup.close()
 
     def on_lost(self) -> None:
         """Note, on the client's thread, that the cluster has removed a consumer."""
         self._was_lost = True
-        if (bell := self._bell) is not None:
-            bell.ring()
+        if (wakeup := self._wakeup) is not None:
+            wakeup.set()
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:
         """Let Celery's event loop deliver the messages."""
         self._loop = loop
-        loop.add_reader(self.bell.reader, self._deliver_one)
-        self.bell.ring()  # a reply queue has no consumer before the first read
+        loop.add_reader(self.wakeup.reader, self._deliver_one)
+        self.wakeup.set()  # a reply queue has no consumer before the first read
 
     def drain_events(self, connection: Any, timeout: float | None = None, **_: Any) -> None:
         """Deliver one message, or raise `TimeoutError`."""
@@ -131,7 +131,7 @@ class Transport(virtual.Transport):
                 seconds_left = None if deadline is None else deadline - time.monotonic()
                 if seconds_left is not None and seconds_left <= 0:
                     raise TimeoutError("no message has arrived")
-                self.bell.wait(seconds_left)
+                self.wakeup.wait(seconds_left)
         finally:
             if self._loop is None:  # else that loop goes on reading
                 for channel in self.channels:
@@ -141,16 +141,16 @@ class Transport(virtual.Transport):
         """Pass at most one message to its callback, and return whether there was one.
 
         One at a time lets a worker obey a command or a signal before its next task. The second
-        attempt finds a message that arrived just before the bell was silenced.
+        attempt finds a message that arrived just before the wakeup was cleared.
 
-        The bell is a socket that wakes the event loop for as long as it rings.
+        The wakeup is a socket that wakes the event loop for as long as it is set.
         """
         if self._deliver_from_channels():
-            return True  # the bell still rings, so the event loop calls again
-        bell = self.bell
-        bell.silence()
+            return True  # the wakeup is still set, so the event loop calls again
+        wakeup = self.wakeup
+        wakeup.clear()
         if has_delivered := self._deliver_from_channels():
-            bell.ring()
+            wakeup.set()
         return has_delivered
 
     def _deliver_from_channels(self) -> bool:

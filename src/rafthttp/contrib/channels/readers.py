@@ -120,7 +120,7 @@ class _ChannelReader:
                     body,
                     priority=_PUT_BACK_PRIORITY,
                     expires=seconds_left,
-                    is_sequel=True,  # it was accepted before, so the queue's limits are doubled
+                    is_follow_up=True,  # it was accepted before, so the queue's limits are doubled
                 )
                 await self.client.internals.ask(put)
         except RaftError as error:

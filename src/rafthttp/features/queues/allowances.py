@@ -24,7 +24,7 @@ from rafthttp.features.queues.operations import Put
 from rafthttp.features.queues.records import Queue
 from rafthttp.raft.errors import QueueFullError, one_line
 
-SEQUEL_LIMIT_FACTOR: Final = 2
+FOLLOW_UP_LIMIT_FACTOR: Final = 2
 """Running tasks may fill an allowance to this multiple of its limit, so that they can finish."""
 
 NEARLY_FULL: Final = 0.8
@@ -43,7 +43,7 @@ class Usage(NamedTuple):
 
     def revoked_excess_bytes(self, *, is_delayed: bool) -> int:
         """The bytes of revoked messages that count against a new message that can be revoked."""
-        factor = SEQUEL_LIMIT_FACTOR if is_delayed else SEQUEL_LIMIT_FACTOR + 1
+        factor = FOLLOW_UP_LIMIT_FACTOR if is_delayed else FOLLOW_UP_LIMIT_FACTOR + 1
         return max(self.revoked_bytes - factor * self.limit, 0)
 
     def bytes_of(self, *, is_delayed: bool) -> int:
@@ -52,7 +52,7 @@ class Usage(NamedTuple):
 
     def charged_bytes(self, *, is_delayed: bool) -> int:
         """Return the bytes that count against an allowance, with the excess of the other kind."""
-        excess = self.bytes_of(is_delayed=not is_delayed) - SEQUEL_LIMIT_FACTOR * self.limit
+        excess = self.bytes_of(is_delayed=not is_delayed) - FOLLOW_UP_LIMIT_FACTOR * self.limit
         return self.bytes_of(is_delayed=is_delayed) + max(excess, 0)
 
     def is_nearly_full(self, *, is_delayed: bool) -> bool:

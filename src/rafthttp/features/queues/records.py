@@ -46,7 +46,7 @@ QUEUES_MAX: Final = 10_000
 LABEL_SIZE_BYTES_MAX: Final = 1024
 
 UNLIMITED: Final = (1 << 63) - 1
-"""The `length_max` of a sequel that no limit may refuse. Earlier members can read it, too."""
+"""The `length_max` of a follow-up that no limit may refuse. Earlier members can read it, too."""
 
 SIZE_BYTES_DEFAULT: Final = 64 << 20
 TOTAL_BYTES_DEFAULT: Final = 256 << 20

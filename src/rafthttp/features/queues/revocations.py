@@ -61,7 +61,7 @@ class Revocations(Replies):
         message.revocation_id = put.revocation_id
         revoked_ns = self.recent_revocations_ns.get(put.revocation_id)
         if revoked_ns is not None:
-            is_continuation = put.is_sequel and put.length_max == UNLIMITED
+            is_continuation = put.is_follow_up and put.length_max == UNLIMITED
             if is_continuation and self.clock_ns < revoked_ns + _RECENT_NS:
                 message.due_ns = min(message.due_ns, _SENDER_NS)
                 return

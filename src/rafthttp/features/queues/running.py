@@ -21,7 +21,7 @@ from rafthttp.state.sessions.pause_wait import PauseWait
 class Room(TypedDict, total=False):
     """The arguments of `calls.put` that say which limits count."""
 
-    is_sequel: bool
+    is_follow_up: bool
     length_max: int
 
 
@@ -71,5 +71,5 @@ def claim_room(queue: str) -> Room:
         return Room()
     if run.has_free_place and queue != run.retried_queue:
         run.has_free_place = False
-        return Room(is_sequel=True, length_max=UNLIMITED)
-    return Room(is_sequel=True)
+        return Room(is_follow_up=True, length_max=UNLIMITED)
+    return Room(is_follow_up=True)

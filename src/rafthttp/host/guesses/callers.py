@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from rafthttp.host.guesses.runners import has_test_runner, is_in_django_test
-from rafthttp.host.role import Guesses, Occasion, ProgramKind, given_role
+from rafthttp.host.role import Guesses, ProgramKind, Trigger, given_role
 from rafthttp.http.descriptors.listening_socket import served_addresses
 from rafthttp.http.uvicorn_support.server import is_run_without_tls
 from rafthttp.interpreter.frames import callers, module_of, read_variable
@@ -27,9 +27,9 @@ blocks_loop = False
 """Whether a library may wait for the cache on the web server's event loop, as slowapi does."""
 
 
-def guess(occasion: Occasion, caller: ProgramKind | None = None) -> Guesses:
+def guess(trigger: Trigger, caller: ProgramKind | None = None) -> Guesses:
     """Guess who uses the node in the current task. For a WSGI request, `caller` is known."""
-    if occasion is Occasion.CALL:
+    if trigger is Trigger.CALL:
         caller = ProgramKind.TEST if is_in_django_test() else ProgramKind.SCRIPT
     caller = caller or _find_caller()
     if caller is ProgramKind.SCRIPT:

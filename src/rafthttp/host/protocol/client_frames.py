@@ -24,7 +24,7 @@ class ClientHello(msgspec.Struct, frozen=True):
         name: is shown as the owner of the client's locks.
         server_id: the id that its node was given, if any.
         address: the address that its node was given, if any.
-        run_id: comes from the `Signpost` by which the client has found this socket, if any.
+        run_id: comes from the `Advertisement` by which the client has found this socket, if any.
         cluster_id: a member of another cluster gives the client no connection to a feature.
         version: the client's release of raft-http. Release 0.12 sends none.
     """

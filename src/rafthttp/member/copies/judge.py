@@ -168,39 +168,39 @@ class Judge:
         """Withhold each copy on which missed commands have had another outcome than at first.
 
         This concerns a member that has stopped before the leader, and returned with it. The
-        former leader is the *witness*: it has run the missed commands and answered their callers.
+        former leader is the *reference*: it has run the missed commands and answered their callers.
 
         Returns:
             False if a member has stopped answering, so that this round cannot decide.
         """
         usable = _select_usable(reports)
-        for member_id, witness_id in itertools.permutations(usable, 2):
+        for member_id, reference_id in itertools.permutations(usable, 2):
             if (
-                usable[member_id].checksum == usable[witness_id].checksum
+                usable[member_id].checksum == usable[reference_id].checksum
                 or reports[member_id].is_withheld
             ):
                 continue
             start = usable[member_id].start
-            witness_start = usable[witness_id].start
-            index = witness_start.known  # the witness's last command before its restart
-            witness_has_answered = witness_start.answered > start.known
-            witness_was_late = witness_start.has_missed(start.known, index)
-            if not witness_has_answered or witness_was_late or not start.is_late(index, index):
+            reference_start = usable[reference_id].start
+            index = reference_start.known  # the reference's last command before its restart
+            reference_has_answered = reference_start.answered > start.known
+            reference_was_late = reference_start.has_missed(start.known, index)
+            if not reference_has_answered or reference_was_late or not start.is_late(index, index):
                 continue
             report = await self._ask(member_id, ReportRequest(index))
-            witness_report = await self._ask(witness_id, ReportRequest(index))
-            if report is None or witness_report is None:
+            reference_report = await self._ask(reference_id, ReportRequest(index))
+            if report is None or reference_report is None:
                 return False
-            if report.checksum is None or witness_report.checksum is None:
+            if report.checksum is None or reference_report.checksum is None:
                 continue
-            if report.checksum != witness_report.checksum:
+            if report.checksum != reference_report.checksum:
                 await self._send_verdict(
                     member_id,
                     question,
                     reports,
                     CopyCondition.REPLAY_DIFFERS,
                     since=start.known + 1,
-                    first_run=(index, witness_report.checksum),
+                    first_run=(index, reference_report.checksum),
                 )
         return True
 
@@ -208,9 +208,9 @@ class Judge:
         """Withhold each copy that a replay after a restart has changed, and confirm the others.
 
         The first run of a command counts, even against a majority. So a copy is compared with each
-        *witness*: a member that has no unconfirmed replay itself, and that has not missed the first
-        run of the last replayed command. A replay is confirmed only if `sweep`, the last comparison
-        of the whole state, came after it.
+        *reference*: a member that has no unconfirmed replay itself, and that has not missed the
+        first run of the last replayed command. A replay is confirmed only if `sweep`, the last
+        comparison of the whole state, came after it.
 
         Return False if a member has stopped answering, so that this round cannot decide.
         """
@@ -219,24 +219,24 @@ class Judge:
             replay_end = report.replayed
             if not replay_end:
                 continue
-            witness_checksums = {
-                witness_id: witness.checksum
-                for witness_id, witness in usable.items()
-                if not witness.replayed and not witness.start.has_missed(replay_end, replay_end)
+            reference_checksums = {
+                reference_id: reference.checksum
+                for reference_id, reference in usable.items()
+                if not reference.replayed and not reference.start.has_missed(replay_end, replay_end)
             }
             is_changed_by_replay = False
-            if report.checksum not in witness_checksums.values():
+            if report.checksum not in reference_checksums.values():
                 after_replay = ReportRequest(question.index, after=replay_end)
-                for witness_id in witness_checksums:
-                    witness_then = await self._ask(witness_id, ReportRequest(replay_end))
+                for reference_id in reference_checksums:
+                    reference_then = await self._ask(reference_id, ReportRequest(replay_end))
                     member_now = await self._ask(member_id, after_replay)
-                    witness_now = await self._ask(witness_id, after_replay)
-                    if witness_then is None or member_now is None or witness_now is None:
+                    reference_now = await self._ask(reference_id, after_replay)
+                    if reference_then is None or member_now is None or reference_now is None:
                         return False
                     # If the copy had differed before its restart, or if a later command has had
                     # another outcome, the copy may be the right one.
-                    was_same = witness_then.checksum == report.replayed_checksum
-                    if was_same and member_now.results == witness_now.results:
+                    was_same = reference_then.checksum == report.replayed_checksum
+                    if was_same and member_now.results == reference_now.results:
                         is_changed_by_replay = True
             if is_changed_by_replay:
                 await self._send_verdict(member_id, question, reports, CopyCondition.REPLAY_DIFFERS)

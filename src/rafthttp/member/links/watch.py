@@ -81,7 +81,7 @@ class LinkWatch:
         """For each member that waits for entries: the bytes that it has got, and since when."""
         self._try_port_at = 0.0
         self._asked_about_port: set[Server] = set()
-        """Pings cease one by one, so a further voter may be the witness that a trial has lacked."""
+        """Pings cease one by one, so a further voter may be the prober that a trial has lacked."""
         self._try_entries_at = 0.0
         self._tried_stalled: set[Server] = set()
         """Streams stall one by one, and anew after each timeout. Each gets its trial at once."""
@@ -111,7 +111,7 @@ class LinkWatch:
                 self._stuck_index = self._raft.commit_index
             return fault
         uncalling = set(self._find_uncalling())
-        if len(uncalling) < self._count_needed_witnesses():
+        if len(uncalling) < self._count_needed_probers():
             self._port_fault = None
             self._asked_about_port.clear()
         elif self._clock() >= self._try_port_at or uncalling - self._asked_about_port:
@@ -144,7 +144,7 @@ class LinkWatch:
         """All voters: one that this leader does not hear may be part of a successor's quorum."""
         return tuple(voter.id for voter in self._raft.get_configuration().configuration.voters)
 
-    def _count_needed_witnesses(self) -> int:
+    def _count_needed_probers(self) -> int:
         """Return how many voters make a quorum with those that do not even answer heartbeats."""
         unheard_count = len(self._voter_ids) - 1 - len(find_heard_voters(self._raft))
         return max(1, self._quorum_size - unheard_count)
@@ -189,13 +189,13 @@ class LinkWatch:
         raft = self._raft
         answer_seconds = _ANSWER_SECONDS * self._scale
         answers = await self._trials.ask_all(self._find_uncalling(), Trial(), answer_seconds)
-        witnesses = _find_witnesses(answers)
-        if len(witnesses) < self._count_needed_witnesses():
-            if len(witnesses) < len(answers):
+        probers = _find_probers(answers)
+        if len(probers) < self._count_needed_probers():
+            if len(probers) < len(answers):
                 self._try_port_at = self._clock() + _UNABLE_REPEAT_SECONDS
             return None
         trial = Trial(self._voter_ids, _choose_patience(answers, self._scale))
-        reached = await self._ask_witnesses(witnesses, trial)
+        reached = await self._ask_probers(probers, trial)
         # If this process has only stood still, the pings have arrived by now.
         cut_off = [
             voter.id
@@ -204,7 +204,7 @@ class LinkWatch:
         ]
         successors = self._find_successors(reached)
         # Without a successor, a minority may only lack the means to connect to anybody.
-        if len(cut_off) < (self._count_needed_witnesses() if successors else self._quorum_size):
+        if len(cut_off) < (self._count_needed_probers() if successors else self._quorum_size):
             return None
         text = (
             f"{', '.join(cut_off)} cannot connect to {raft.id}. Check the proxy, the web server and"
@@ -225,11 +225,11 @@ class LinkWatch:
         own_trial = Trial(tuple(member.id for member in answers), seconds, is_large=True)
         voters = find_heard_voters(raft)
         trial = Trial(self._voter_ids, seconds, is_large=True)
-        witnesses = [
-            voter for voter in voters if voter not in stalled or voter in _find_witnesses(answers)
+        probers = [
+            voter for voter in voters if voter not in stalled or voter in _find_probers(answers)
         ]
         passed, reached = await asyncio.gather(
-            self._trials.find_reached(own_trial), self._ask_witnesses(witnesses, trial)
+            self._trials.find_reached(own_trial), self._ask_probers(probers, trial)
         )
         starved = [
             member
@@ -251,14 +251,14 @@ class LinkWatch:
         answer_seconds = _ANSWER_SECONDS * self._scale
         voters = find_heard_voters(raft)
         answers = await self._trials.ask_all(voters, Trial(), answer_seconds)
-        witnesses = _find_witnesses(answers)
-        if len(witnesses) < self._quorum_size:
+        probers = _find_probers(answers)
+        if len(probers) < self._quorum_size:
             return None
         seconds = _choose_patience(answers, _STALLED_SECONDS * self._scale)
         large_trial = Trial(self._voter_ids, seconds, is_large=True)
         small_trial = Trial((raft.id,), seconds / _PATIENCE_FACTOR)
         reached, reached_by_small = await asyncio.gather(
-            self._ask_witnesses(witnesses, large_trial), self._ask_witnesses(witnesses, small_trial)
+            self._ask_probers(probers, large_trial), self._ask_probers(probers, small_trial)
         )
         cut_off = [
             voter
@@ -275,13 +275,13 @@ class LinkWatch:
         can_transfer = not any(_is_heard(raft, member) for member in deliveries_of(raft))
         return LinkFault(text, can_transfer, self._find_successors(reached))
 
-    async def _ask_witnesses(
-        self, witnesses: Sequence[Server], trial: Trial
+    async def _ask_probers(
+        self, probers: Sequence[Server], trial: Trial
     ) -> dict[ServerID, frozenset[ServerID]]:
-        answers = await self._trials.ask_all(witnesses, trial, 2 * trial.seconds)
+        answers = await self._trials.ask_all(probers, trial, 2 * trial.seconds)
         return {
-            witness.id: answer.reached
-            for witness, answer in answers.items()
+            prober.id: answer.reached
+            for prober, answer in answers.items()
             if answer.reached is not None
         }
 
@@ -342,7 +342,7 @@ def _is_heard(raft: Raft, member: ServerID) -> bool:
     return silent_seconds <= raft.reloadable_config().heartbeat_timeout / 2
 
 
-def _find_witnesses(answers: Mapping[Server, TrialAnswer]) -> list[Server]:
+def _find_probers(answers: Mapping[Server, TrialAnswer]) -> list[Server]:
     """Return the members that can make trials."""
     return [member for member, answer in answers.items() if answer.reached is not None]
 

@@ -10,9 +10,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TypeAlias
 
+from rafthttp.host.place.advertisements import is_own_user
 from rafthttp.host.place.listening import listen_at
 from rafthttp.host.place.place import MemberPlace
-from rafthttp.host.place.signposts import is_own_user
 from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.support.frames import receive_descriptors
 from rafthttp.support.supervisor import BackgroundTasks

@@ -22,10 +22,10 @@ import msgspec
 
 from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.host.launch import LaunchOrder
+from rafthttp.host.place.advertisements import make_socket_name
 from rafthttp.host.place.crashes import Crashes
 from rafthttp.host.place.place import MemberPlace, Occupation
 from rafthttp.host.place.processes import Process
-from rafthttp.host.place.signposts import make_socket_name
 from rafthttp.host.place.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
@@ -35,6 +35,7 @@ from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.http.validation import split_address
 from rafthttp.member.data_dirs import warn_of_kept_directory, write_link
 from rafthttp.member.parts import HAND_OVER_SECONDS, NodeParts
+from rafthttp.node.member_process.advertisements import make_advertisement, serve_advertisement
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -43,7 +44,6 @@ from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.member_process.signposts import make_signpost, serve_signpost
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
@@ -180,7 +180,7 @@ class HostMember(ABC):
             stack.push_async_callback(self._stop_node)  # a hand-over may need new connections
             stack.push_async_callback(self._tasks.close)
             self._note_servers()
-            self._serve_signposts(clients.run_id)
+            self._serve_advertisements(clients.run_id)
             self._tasks.keep("keeps its files", partial(self._keep_files, server), is_needed=False)
             ending = self._end_after_failure(starting.read().earlier_starts)
             self._tasks.start("watches for a failure", ending)
@@ -241,18 +241,20 @@ class HostMember(ABC):
 
     # -- the start
 
-    def _serve_signposts(self, run_id: bytes) -> None:
+    def _serve_advertisements(self, run_id: bytes) -> None:
         """Let programs find the local socket by the member's addresses."""
         if sys.platform != "linux":
             return
-        build_signpost = partial(
-            make_signpost, self._node, self._place, run_id, self._order.supervision
+        build_advertisement = partial(
+            make_advertisement, self._node, self._place, run_id, self._order.supervision
         )
         for host, port in self._list_addresses():
             serve = partial(
-                serve_signpost, make_socket_name(host, port, self._node.path), build_signpost
+                serve_advertisement,
+                make_socket_name(host, port, self._node.path),
+                build_advertisement,
             )
-            self._tasks.keep("serves a signpost", serve, is_needed=False)
+            self._tasks.keep("serves an advertisement", serve, is_needed=False)
 
     async def _try_code(self, silent_seconds: float | None = None) -> str | None:
         """Raise if this program has a mistake, or does not fit the data of a running member."""

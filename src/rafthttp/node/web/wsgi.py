@@ -23,7 +23,7 @@ from rafthttp.host.passing import (
     refuse,
     status_line,
 )
-from rafthttp.host.role import Occasion, ProcessRole, ProgramKind
+from rafthttp.host.role import ProcessRole, ProgramKind, Trigger
 from rafthttp.http.messages import Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.interpreter.secrecy import hides_variables
@@ -95,7 +95,7 @@ class WsgiFront:
             is_test = is_test_client(environ)
             if self._host.role is ProcessRole.CLIENT:
                 self._host.serve(
-                    Occasion.REQUEST, ProgramKind.TEST if is_test else ProgramKind.WEB_SERVER
+                    Trigger.REQUEST, ProgramKind.TEST if is_test else ProgramKind.WEB_SERVER
                 )
             if not (is_test or self._is_server_checked):
                 self._check_server(environ)

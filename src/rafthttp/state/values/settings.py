@@ -46,9 +46,11 @@ def check_no_attributes(value: Any) -> None:
 
 
 def _first_difference(one: Any, other: Any) -> str | None:
+    """Return the name of a setting in which two dictionaries differ, or None."""
     own, others = _settings(one), _settings(other)
     for name in own | others:
-        # An attribute may refer to its dictionary.
+        # An attribute may point back to its dictionary. The two dictionaries count as compared
+        # already, so that their items, which may differ, are left out.
         compared = {(id(one), id(other)): (one, other)}
         if name not in own or name not in others or not _is_same(own[name], others[name], compared):
             return name

@@ -146,7 +146,7 @@ class SnapshotSender:
         self._owner = owner
         self._tasks: dict[ServerID, _Sending] = {}
         self._old: set[asyncio.Task[None]] = set()
-        self._next_fresh = 0.0
+        self._next_refresh_at = 0.0
         self._failed_ns: dict[ServerID, int] = {}
         """When the last transfer to a member has failed."""
         self._needed: dict[ServerID, Index] = {}
@@ -209,15 +209,18 @@ class SnapshotSender:
             sending.task.cancel()
 
     async def _refresh(self, peer: ServerID) -> None:
-        """Take a snapshot for a member. For one that keeps refusing, use half the time at most.
+        """Take a new snapshot to send to a member.
 
-        After a failed transfer, first wait until the member answers: it may be down for days.
+        Two waits keep a member that never accepts one from occupying the leader with snapshots:
+
+        1. After a failed transfer, wait until the member answers again. It may be down for days.
+        2. After each snapshot, pause for as long as that snapshot took.
         """
         failed_ns = self._failed_ns.pop(peer, -1)
         while (self._core.contact_ns(peer) or math.inf) <= failed_ns:  # noqa: ASYNC110 - no event
             await asyncio.sleep(_LOOK_SECONDS)
         clock = asyncio.get_running_loop().time
-        await asyncio.sleep(self._next_fresh - clock())
+        await asyncio.sleep(self._next_refresh_at - clock())
         try:
             await self._snapshots.take()
         except NothingNewToSnapshotError:
@@ -225,7 +228,7 @@ class SnapshotSender:
         except RaftError as error:
             if self._owner.applier.withheld is None:
                 warn_of_replay(peer, "an older one, and the log behind it", error)
-        self._next_fresh = clock() + self._snapshots.last_seconds
+        self._next_refresh_at = clock() + self._snapshots.last_seconds
 
     async def _run(self, server: Server, ask: SendSnapshot) -> None:
         peer = server.id

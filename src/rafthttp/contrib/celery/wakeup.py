@@ -7,30 +7,30 @@ import weakref
 from contextlib import suppress
 
 
-class Bell:
-    """A socket that is readable from `ring` until `silence`, for an event loop and for `wait`."""
+class Wakeup:
+    """A socket that is readable from `set` until `clear`, for an event loop and for `wait`."""
 
     def __init__(self) -> None:
         self.reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
         for end in (self.reader, self._writer):  # `rpc://` closes no connection of an ended thread
             weakref.finalize(self, end.close).atexit = False
-        self._is_rung = False
-        """While this is true, further calls of `ring` need not write to the socket."""
+        self._is_set = False
+        """While this is true, further calls of `set` need not write to the socket."""
 
-    def ring(self) -> None:
+    def set(self) -> None:
         """Make the socket readable. Any thread may call this, also after `close`."""
-        if not self._is_rung:
-            self._is_rung = True
+        if not self._is_set:
+            self._is_set = True
             with suppress(OSError):
                 self._writer.send(b"!")
 
-    def silence(self) -> None:
-        """Undo `ring`. The caller must look for messages afterwards."""
+    def clear(self) -> None:
+        """Undo `set`. The caller must look for messages afterwards."""
         self.reader.setblocking(False)
         with suppress(BlockingIOError):
             self.reader.recv(4096)
-        self._is_rung = False
+        self._is_set = False
 
     def wait(self, timeout: float | None) -> None:
         """Wait until the socket is readable, or the time is over. Other greenlets run."""

@@ -1,4 +1,4 @@
-"""A signpost has no file mode, so each side asks the kernel for the other's user."""
+"""An advertisement has no file mode, so each side asks the kernel for the other's user."""
 
 import asyncio
 import os
@@ -8,20 +8,24 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from rafthttp.host.place.signposts import Signpost, connect_to_signpost, make_socket_name
-from rafthttp.node.member_process.signposts import serve_signpost
+from rafthttp.host.place.advertisements import (
+    Advertisement,
+    connect_to_advertisement,
+    make_socket_name,
+)
+from rafthttp.node.member_process.advertisements import serve_advertisement
 from rafthttp.support.frames import framed
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="abstract sockets need Linux")
 
-SIGNPOST = Signpost(b"/data", "n1", b"run", [b"signature"])
+ADVERTISEMENT = Advertisement(b"/data", "n1", b"run", [b"signature"])
 
 
 @asynccontextmanager
-async def run_signpost():
+async def run_advertisement():
     name = make_socket_name(os.urandom(8).hex(), 1, "/raft")
     async with asyncio.TaskGroup() as tasks:
-        server = tasks.create_task(serve_signpost(name, lambda: SIGNPOST))
+        server = tasks.create_task(serve_advertisement(name, lambda: ADVERTISEMENT))
         await asyncio.sleep(0)  # it listens after its first step
         yield name
         server.cancel()
@@ -39,15 +43,15 @@ def pretend_other_user(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: other_user)
 
 
-async def test_another_user_gets_no_signpost(monkeypatch):
-    async with run_signpost() as name:
-        assert await read_answer(name) == framed(SIGNPOST)
+async def test_another_user_gets_no_advertisement(monkeypatch):
+    async with run_advertisement() as name:
+        assert await read_answer(name) == framed(ADVERTISEMENT)
         pretend_other_user(monkeypatch)
         assert await read_answer(name) == b""
 
 
-async def test_a_client_ignores_the_signpost_of_another_user(monkeypatch):
-    async with run_signpost() as name:
-        connect_to_signpost(name).close()
+async def test_a_client_ignores_the_advertisement_of_another_user(monkeypatch):
+    async with run_advertisement() as name:
+        connect_to_advertisement(name).close()
         pretend_other_user(monkeypatch)
-        assert connect_to_signpost(name) is None
+        assert connect_to_advertisement(name) is None

@@ -6,7 +6,7 @@ import inspect
 import pytest
 from celery import Celery
 
-from rafthttp.contrib.celery.sequels import continuing, mark_fan_out, room_options
+from rafthttp.contrib.celery.follow_ups import continuing, mark_fan_out, room_options
 
 
 def charge(self, amount: int = 2, *, currency="EUR"):
@@ -39,4 +39,4 @@ def test_the_function_of_a_task_looks_as_in_a_producer(bind, autoretry_for):
         mark_fan_out(app)
         assert describe(task.run) == in_producer
         with continuing():
-            assert task.run(1) == {"is_sequel": True}
+            assert task.run(1) == {"is_follow_up": True}

@@ -109,11 +109,11 @@ def room_options(message: Mapping[str, Any]) -> dict[str, Any]:
     """Return how far a message may exceed the limit of its queue, as arguments of `calls.put`.
 
     A message that continues an accepted task, such as a retry or a callback, has no limit. Others
-    that a running task sends get only `is_sequel`, which allows twice the limit.
+    that a running task sends get only `is_follow_up`, which allows twice the limit.
     """
     if _PURPOSE.get() == "continuation" or _is_awaited(message):
-        return {"is_sequel": True, "length_max": UNLIMITED}
-    return {"is_sequel": is_continuing()}
+        return {"is_follow_up": True, "length_max": UNLIMITED}
+    return {"is_follow_up": is_continuing()}
 
 
 def read_task_id(headers: object, properties: Mapping[str, Any]) -> str | None:

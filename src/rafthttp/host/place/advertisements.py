@@ -1,7 +1,7 @@
 """How a program that knows only a member's address finds the member's local socket, on Linux.
 
 For each of its addresses, a member process listens at an abstract Unix socket, and sends a
-`Signpost` to each process of its user that connects. Like a port, such a socket belongs to one
+`Advertisement` to each process of its user that connects. Like a port, such a socket belongs to one
 network namespace and ends with its process, so it is never out of date. It has no file mode, so it
 serves no calls: those need access to the member's directory.
 """
@@ -25,7 +25,7 @@ _PEER_CREDENTIALS: Final = struct.Struct("iII")
 _NAME_DIGEST_LENGTH: Final = 32
 
 
-class Signpost(msgspec.Struct, frozen=True):
+class Advertisement(msgspec.Struct, frozen=True):
     """Where the local socket of one member process is.
 
     Attributes:
@@ -57,7 +57,7 @@ def make_socket_name(host: str, port: int, path: str) -> str:
     return f"\0rafthttp-{os.geteuid()}-{digest[:_NAME_DIGEST_LENGTH]}"
 
 
-def connect_to_signpost(name: str) -> socket.socket | None:
+def connect_to_advertisement(name: str) -> socket.socket | None:
     """Return a connection that does not block, or None unless a process of this user listens."""
     sock = keep_from_children(socket.socket(socket.AF_UNIX))
     sock.setblocking(False)

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from rafthttp.host.place.advertisements import Advertisement, is_own_user, sign_run_id
 from rafthttp.host.place.place import MemberPlace
-from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.interpreter.forks import keep_from_children
@@ -26,10 +26,10 @@ _RETRY_SECONDS: Final = 1.0
 
 
 @hides_variables
-def make_signpost(
+def make_advertisement(
     node: ServedNode, place: MemberPlace, run_id: bytes, supervision: Supervision | None
-) -> Signpost:
-    """Return the signpost of a member, signed with the client keys that it accepts now."""
+) -> Advertisement:
+    """Return the advertisement of a member, signed with the client keys that it accepts now."""
     identity = None if node.handler is None else node.handler.identity
     secrets = () if identity is None else identity.secrets
     signatures = [sign_run_id(role_key(secret, Role.CLIENT), run_id) for secret in secrets]
@@ -38,11 +38,11 @@ def make_signpost(
     directory = os.fsencode(place.directory)
     supervisor_pid = None if supervision is None else os.getppid()
     server_id = node.process.runner.settings.id
-    return Signpost(directory, server_id, run_id, signatures, http_run_id, supervisor_pid)
+    return Advertisement(directory, server_id, run_id, signatures, http_run_id, supervisor_pid)
 
 
-async def serve_signpost(name: str, make: Callable[[], Signpost]) -> None:
-    """Send a signpost to each process of this user that connects to a name, until cancelled."""
+async def serve_advertisement(name: str, make: Callable[[], Advertisement]) -> None:
+    """Send an advertisement to each process of this user that connects, until cancelled."""
     loop = asyncio.get_running_loop()
     with keep_from_children(socket.socket(socket.AF_UNIX)) as listening:
         await _bind_when_free(listening, name)

@@ -1,4 +1,4 @@
-"""`Errand`: a coroutine that runs on the client's thread, while its caller waits elsewhere.
+"""`SubmittedCall`: a coroutine on the client's thread, for which its caller waits elsewhere.
 
 A signal's exception, such as Ctrl-C or Celery's soft time limit, can end the caller between any two
 steps. Inside `concurrent.futures.Future` that can leave a lock held, for which the client's thread
@@ -20,7 +20,7 @@ from rafthttp.raft.support import green_threads
 _T = TypeVar("_T")
 
 
-class Errand(Generic[_T]):
+class SubmittedCall(Generic[_T]):
     """One coroutine and its one caller, who calls `start`, then waits, and at last calls `cancel`.
 
     Args:

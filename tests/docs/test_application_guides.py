@@ -1,4 +1,4 @@
-"""The guides about modules and a database."""
+"""The sections of the page on shared state about modules and a database."""
 
 from contextlib import asynccontextmanager
 
@@ -10,13 +10,12 @@ from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 
-DATABASE = "docs/state/shared-state.md"
-MODULES = "docs/state/shared-state.md"
+PAGE = "docs/state/shared-state.md"
 
 
 async def open_theatre(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    page = await run_python(block(DATABASE, "class Seats") + block(DATABASE, "def refund"))
+    page = await run_python(block(PAGE, "def record_sale") + block(PAGE, "def refund"))
     page.create_tables()
     return page
 
@@ -72,7 +71,7 @@ async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
 
     async with Node(Shop, data_dir=tmp_path) as node:
         await node.call(Shop.restock, "tea", 1)
-    page = await run_python(block(MODULES, "class Stock"))
+    page = await run_python(block(PAGE, "class Stock"))
     moved = type("Shop", (page.Stock,), {"__annotations__": {"orders": list[str]}})
     async with Node(moved, data_dir=tmp_path) as node:
         await node.call(moved.restock, "tea", 2)

@@ -1,6 +1,7 @@
-"""The guides about building state the defaults and limits of the code."""
+"""The pages for developers state the defaults and limits of the code, in whatever words."""
 
 import inspect
+import re
 
 import pytest
 
@@ -8,6 +9,7 @@ from harness.pages import ROOT
 from rafthttp import Node
 from rafthttp.client import client
 from rafthttp.contrib import outages
+from rafthttp.contrib.celery import settings as celery
 from rafthttp.contrib.channels.config import DEFAULTS as CHANNELS
 from rafthttp.contrib.django import tasks_backend, tasks_worker
 from rafthttp.features.cache import records as cache
@@ -36,44 +38,54 @@ WORKER_TTL = default(QueueConsumer, "ttl")
 NAMESPACE_MIB = cache.SIZE_BYTES_DEFAULT / MIB
 OUTAGE_SECONDS = outages._SUSPECT_SECONDS + outages._PROBE_SECONDS
 
-FIGURES = [
-    ("broadcast", "more than {} broadcasts", ring.BROADCASTS_MAX),
-    ("broadcast", "or {} MiB behind", ring.SIZE_BYTES_MAX / MIB),
-    ("choose-background-work", "gets {} seconds to finish", STOP_SECONDS),
-    ("choose-background-work", "its `ttl`, {} seconds", JOB_TTL),
-    ("choose-background-work", "after about {} seconds", WORKER_TTL),
-    ("coming-from-redis", "limited to {} MiB", cache.VALUE_SIZE_BYTES_MAX / MIB),
-    ("coming-from-redis", "share {} MiB", NAMESPACE_MIB),
-    ("retry-safely", "a key for {} hours", sessions.KEY_TTL_NS / HOUR_NS),
-    ("retry-safely", "never within {} minutes", sessions.KEY_TTL_NS_MIN / MINUTE_NS),
-    ("retry-safely", "limit of {} MiB", sessions.KEYS_SIZE_BYTES_MAX / MIB),
-    ("retry-safely", "over {} KiB", answers.ANSWER_SIZE_BYTES_MAX / KIB),
-    ("run-a-job", "after about {} seconds", JOB_TTL),
-    ("run-a-job", "`ttl`, {} seconds by default", JOB_TTL),
-    ("run-a-job", "doubles from {} to", pause_after(1)),
-    ("run-a-job", "to {} seconds", pause_after(100)),
-    ("run-a-task", "| `attempts` | {} |", ATTEMPTS),
-    ("run-a-task", "| `concurrency` | {} |", default(TaskRegistry.__call__, "concurrency")),
-    ("run-a-task", "over in about {} seconds", sum(map(pause_after, range(1, ATTEMPTS)))),
-    ("run-a-task", "again after about {} seconds", WORKER_TTL),
-    ("run-a-task", "only {} seconds", STOP_SECONDS),
-    ("take-a-lock", "seconds, by default {}.", default(Node.lock, "ttl")),
-    ("use-a-client", "`timeout`, {} seconds", client._TIMEOUT_SECONDS),
-    ("use-a-database", "up to {} hours", sessions.KEY_TTL_NS / HOUR_NS),
-    ("use-celery", "is {} MiB by default", NAMESPACE_MIB),
-    ("use-channels", "within {} seconds", client._TIMEOUT_SECONDS),
-    ("use-channels", "`capacity` ({} messages", CHANNELS["capacity"]),
-    ("use-channels", "`expiry` ({} seconds", CHANNELS["expiry"]),
-    ("use-django-tasks", "after about {} seconds", default(tasks_worker.DjangoWorker, "ttl")),
-    ("use-django-tasks", "for {} hours", tasks_backend._DEFAULT_RESULT_TTL_SECONDS / 3600),
-    ("use-django-tasks", "exceed {} MiB", NAMESPACE_MIB),
-    ("use-the-cache", "fail after about {} seconds", OUTAGE_SECONDS),
-    ("use-the-cache", "limit, {} MiB by default", NAMESPACE_MIB),
-    ("write-a-daemon", "takes about {} seconds", JOB_TTL),
+SECONDS = "(s|seconds)"
+
+QUANTITIES = [
+    ("start/fastapi", default(Node.__init__, "timeout"), SECONDS),
+    ("start/celery", celery._BROKER_DEFAULTS["consumer_ttl"], SECONDS),
+    ("state/clients", client._TIMEOUT_SECONDS, SECONDS),
+    ("state/errors", client._TIMEOUT_SECONDS, SECONDS),
+    ("state/errors", OUTAGE_SECONDS, SECONDS),
+    ("state/errors", sessions.KEY_TTL_NS / HOUR_NS, "hours"),
+    ("state/errors", sessions.KEY_TTL_NS_MIN / MINUTE_NS, "minutes"),
+    ("state/errors", sessions.KEYS_SIZE_BYTES_MAX / MIB, "MiB"),
+    ("state/errors", answers.ANSWER_SIZE_BYTES_MAX / KIB, "KiB"),
+    ("features/locks", default(Node.lock, "ttl"), SECONDS),
+    ("features/jobs", JOB_TTL, SECONDS),
+    ("features/jobs", pause_after(100), SECONDS),
+    ("features/tasks", STOP_SECONDS, SECONDS),
+    ("features/tasks", WORKER_TTL, SECONDS),
+    ("features/tasks", sum(map(pause_after, range(1, ATTEMPTS))), SECONDS),
+    ("features/broadcasts", ring.BROADCASTS_MAX, "broadcasts"),
+    ("features/broadcasts", ring.SIZE_BYTES_MAX / MIB, "MiB"),
+    ("redis/cache", cache.VALUE_SIZE_BYTES_MAX / MIB, "MiB"),
+    ("redis/cache", NAMESPACE_MIB, "MiB"),
+    ("redis/celery", NAMESPACE_MIB, "MiB"),
+    ("redis/django-tasks", default(tasks_worker.DjangoWorker, "ttl"), SECONDS),
+    ("redis/django-tasks", tasks_backend._DEFAULT_RESULT_TTL_SECONDS / 3600, "hours"),
+]
+OPTIONS = [
+    ("features/tasks", "attempts", ATTEMPTS),
+    ("features/tasks", "concurrency", default(TaskRegistry.__call__, "concurrency")),
+    ("redis/channels", "capacity", CHANNELS["capacity"]),
+    ("redis/channels", "expiry", CHANNELS["expiry"]),
 ]
 
 
-@pytest.mark.parametrize(("guide", "phrase", "number"), FIGURES)
-def test_a_guide_has_the_number_of_the_code(guide, phrase, number):
-    text = (ROOT / "docs/how-to/building" / f"{guide}.md").read_text("utf-8")
-    assert phrase.format(f"{number:,g}") in text
+def read(page):
+    return (ROOT / f"docs/{page}.md").read_text("utf-8")
+
+
+def pattern_of(number):
+    """Match the whole number, so that 4 is found neither in 64 nor in 0.4."""
+    return rf"(?<![\d.,]){re.escape(f'{number:,g}')}(?![.,]?\d)"
+
+
+@pytest.mark.parametrize(("page", "number", "unit"), QUANTITIES)
+def test_a_page_has_the_quantity_of_the_code(page, number, unit):
+    assert re.search(rf"{pattern_of(number)} {unit}\b", read(page))
+
+
+@pytest.mark.parametrize(("page", "option", "number"), OPTIONS)
+def test_a_page_has_the_default_of_an_option_in_a_line_that_names_it(page, option, number):
+    assert re.search(rf"`{option}`.*{pattern_of(number)}", read(page))

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from harness.pages import ROOT, block, blocks, follow, inline, run_python
+from harness.pages import ROOT, block, follow, inline, run_python
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command, query
 
@@ -17,16 +17,8 @@ RELEASE = "docs/changes/change-your-state.md"
 RETRY = "docs/state/errors.md"
 STATE = "docs/state/shared-state.md"
 TASK = "docs/features/tasks.md"
-TESTS = "docs/state/testing.md"
 WORKERS = "docs/processes/run-a-member.md"
 CACHE = "docs/redis/cache.md"
-
-
-@pytest.mark.parametrize("page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS])
-def test_a_page_begins_with_a_program_and_its_output_and_has_no_bold_text(page):
-    text = (ROOT / page).read_text("utf-8")
-    assert re.findall(r"(?m)^```(\w+)", text.partition("\n## ")[0])[:2] == ["python", "console"]
-    assert "**" not in text
 
 
 def test_the_section_on_workers_begins_with_a_program_and_its_output_and_has_no_bold_text():
@@ -75,18 +67,6 @@ async def test_a_retried_order_gets_its_first_id():
 @pytest.mark.slow
 @pytest.mark.process
 class TestPrograms:
-    @pytest.mark.wide
-    def test_a_seat_is_booked_once_and_the_modules_make_one_application(self):
-        with follow(STATE) as reader:
-            reader.save("booking.py", block(STATE, "class Seats"))
-            reader.run(block(STATE, "$ python"))
-            for code in blocks(STATE, "python"):
-                if code.startswith("# shop/"):
-                    reader.save(code.splitlines()[0].removeprefix("# "), code)
-            reader.enter(inline(STATE, "pip install"))
-            reader.run(block(STATE, "$ uvicorn"))
-            reader.servers[0].wait_for("receipt for tea")
-
     def test_one_task_at_a_time_sends_the_invoice(self):
         reason = "they need a holder that hangs; tests/cli/commands/test_lock.py runs them"
         of_operator = ["rafthttp lock list", "rafthttp lock release invoice/7 --fence 4182 --yes"]

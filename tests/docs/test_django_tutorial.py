@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.pages import ROOT, Terminal, block, blocks, follow, inline
+from harness.pages.markdown import commands, split_commands
 from harness.pages.steps import start_on_hosts
 from harness.waiting import wait_until
 
@@ -24,9 +25,12 @@ PORT = {"runserver\n": "runserver 8000\n"}
 @pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
 def test_from_startproject_to_three_hosts() -> None:
-    state, wsgi, urls = blocks(PAGE, "python")
-    create, develop, sell, start, book, go_on = blocks(PAGE, "console")
-    with follow(PAGE) as reader:
+    state, wsgi, urls = blocks(PAGE, "python")[:3]
+    steps = blocks(PAGE, "console")[:6]
+    create, develop, sell, start, book, go_on = steps
+    of_django = {command for command, _ in split_commands("".join(steps))}
+    of_flask = set(commands(PAGE)) - of_django - {inline(PAGE, "rafthttp dev")}
+    with follow(PAGE, not_run=dict.fromkeys(of_flask, "test_tutorial.py")) as reader:
         reader.clone("~/raft-http")
         reader.run(create)
         reader.save("theatre/theatre/raft.py", state)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.pages import ROOT, Terminal, block, blocks, follow, inline
+from harness.pages.markdown import commands, split_commands
 from harness.pages.steps import HOSTS, make_run, start_on_hosts
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -57,7 +58,7 @@ def test_fastapi_from_a_new_environment_to_three_hosts():
         reader.run(alone)
         reader.run(sell)
         reader.run(
-            block("docs/processes/web-servers.md", "runs alone"),
+            block("docs/operate/monitor.md", "runs alone"),
             numbers_vary=True,
         )
         reader.interrupt(reader.servers[0])
@@ -84,9 +85,11 @@ def test_fastapi_from_a_new_environment_to_three_hosts():
 @pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
 def test_flask_from_an_empty_directory_to_three_hosts():
-    install, start, sell, go_on = blocks(FLASK, "console")
+    install, start, sell, go_on = blocks(FLASK, "console")[-4:]
     program = block(FLASK, "Flask(__name__)")
-    with follow(FLASK) as reader:
+    of_flask = {command for command, _ in split_commands(install + start + sell + go_on)}
+    of_django = set(commands(FLASK)) - of_flask - {inline(FLASK, "gunicorn ")}
+    with follow(FLASK, not_run=dict.fromkeys(of_django, "test_django_tutorial.py")) as reader:
         reader.clone("~/raft-http")
         reader.run(install)
         reader.save("tickets/seats.py", program)

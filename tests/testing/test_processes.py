@@ -173,7 +173,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 @pytest.mark.wide
 async def test_the_simulation_of_the_reference_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
-    page = await run_python(block("docs/state/shared-state.md", "test_all_copies_agree"))
+    page = await run_python(block("docs/state/testing.md", "test_all_copies_agree"))
     await asyncio.to_thread(page.test_all_copies_agree)
 
 

@@ -138,7 +138,7 @@ def test_manage_py_says_how_to_reach_the_member_and_a_job_in_it_runs(laptop):
 
 def test_the_tutorial_for_flask_under_flask_run_with_a_reload(laptop):
     edition = "app.get('/edition')(lambda: 'first')"
-    laptop.write("seats.py", block(FLASK, "class Seats") + edition)
+    laptop.write("seats.py", block(FLASK, "Flask(__name__)") + edition)
     address = free_address()
     command = ("-m", "flask", "--app", "seats", "run", "--debug", "--port", address.split(":")[1])
     server = laptop.start(*command, RAFTHTTP_DATA_DIR="data")
@@ -157,7 +157,7 @@ def test_the_tutorial_for_flask_under_flask_run_with_a_reload(laptop):
 
 
 def test_a_second_server_names_the_one_that_has_the_directory_and_later_takes_over(laptop):
-    laptop.write("seats.py", block(FLASK, "class Seats"))
+    laptop.write("seats.py", block(FLASK, "Flask(__name__)"))
     first, second = free_address(), free_address()
     command = ("-m", "flask", "--app", "seats", "run", "--port")
     first_server = laptop.start(*command, first.split(":")[1], RAFTHTTP_DATA_DIR="data")
@@ -224,7 +224,7 @@ def test_the_three_processes_of_the_tutorial_for_fastapi_survive_a_kill(laptop):
 @pytest.mark.parametrize("site", [*ASGI_SITES, "flask"])
 def test_raft_in_memory_gives_each_test_an_empty_state(laptop, site):
     is_flask = site == "flask"
-    laptop.write("seats.py", block(FLASK, "class Seats") if is_flask else ASGI_SITES[site])
+    laptop.write("seats.py", block(FLASK, "Flask(__name__)") if is_flask else ASGI_SITES[site])
     test_client = "app.test_client()" if is_flask else STARLETTE_CLIENT
     laptop.write("test_seats.py", IN_MEMORY.format(test_client=test_client))
     assert "2 passed" in laptop.run("-m", "pytest", RAFTHTTP_DATA_DIR="data")

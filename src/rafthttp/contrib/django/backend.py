@@ -89,6 +89,22 @@ class Cache(BaseCache):
       reads its database.
     - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
+    In a subclass, timeouts go through `get_backend_timeout`. These calls go through the methods
+    that it overrides, and no other call goes through `get` or `set`:
+
+    - Each async call goes through its plain form.
+    - `get_or_set` goes through `get` and `add`, and `incr_version` through `get`, `set` and
+      `delete`.
+    - `decr` goes through `incr`, `decr_version` through `incr_version`, and `expire` through
+      `touch`.
+    - Unless their plain form is overridden, `aget_many`, `ahas_key` and `aincr` go through `aget`,
+      `aset_many` through `aset`, and `adelete_many` through `adelete`.
+
+    A subclass may override such a call, too. The call then passes both overrides, as with Redis.
+    But it skips the second if the first has made the key that `get` would make, or has converted
+    only the value while `get` keeps the key. So nothing is changed twice. To find that out costs
+    one more `get`.
+
     Raises:
         ImproperlyConfigured: an option is not valid. Django's checks create every cache, so
             `manage.py check` raises it, too.

@@ -26,6 +26,7 @@ class LockHolder:
 
     Attributes:
         owner: The id of a node, or that of a client, which has its process id and its host.
+            Examples are `n1`, `n1 (worker 4711)` and `client-4711@web1`.
         since: It got the lock at this time, in UTC by the leader's clock. It is None for a
             claim that release 0.8 or an earlier one has stored.
         fence: This is its `Lock.fence`.

@@ -65,7 +65,7 @@ class Effect:
 
 def read_rows() -> set[str]:
     """Return the column "call or option" of the table's rows for Django's cache."""
-    page = (ROOT / "docs/redis/moving.md").read_text("utf-8")
+    page = (ROOT / "docs/redis/cache.md").read_text("utf-8")
     lines = page.partition("## Differences from Redis")[2].splitlines()
     rows = [line.split("|") for line in lines if line.startswith("|")]
     return {

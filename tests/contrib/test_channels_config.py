@@ -71,8 +71,8 @@ def test_a_message_is_hidden_and_readable_after_a_new_key_is_added(serializer_fo
     assert MessageCodec(serializer_format, ["new", key]).decode_message(body) == message
 
 
-def test_the_reference_has_exactly_the_keys_of_the_layer():
-    assert set(rows("docs/redis/moving.md", "Channels")) == {"hosts", "members", *DEFAULTS}
+def test_the_page_has_exactly_the_keys_of_the_layer():
+    assert set(rows("docs/redis/channels.md", "Options")) == {"hosts", "members", *DEFAULTS}
 
 
 @pytest.mark.slow

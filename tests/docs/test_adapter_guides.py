@@ -5,12 +5,11 @@ import re
 import django
 import pytest
 
-from harness.pages import assert_shows, block, follow, inline
+from harness.pages import Reader, assert_shows, block, follow, inline
 from harness.pages.steps import start_on_hosts
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-BEAT = "docs/redis/celery.md"
 CELERY = "docs/redis/celery.md"
 CHANNELS = "docs/redis/channels.md"
 MOVE = "docs/redis/moving.md"
@@ -73,7 +72,9 @@ def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member():
 
 @pytest.mark.wide
 def test_celery_runs_in_django_in_a_test_and_on_three_hosts_of_which_one_is_lost():
-    with follow(CELERY) as reader:
+    reason = "test_one_of_two_beats_is_the_sender runs them"
+    of_beat = ["celery -A shop beat -l info", "rafthttp status --url URL"]
+    with follow(CELERY, not_run=dict.fromkeys(of_beat, reason)) as reader:
         begin_the_tutorial(reader)
         reader.enter(inline(CELERY, "pip install django"))
         start_celery_project(reader, block(CELERY, "CELERY_BROKER_URL"))
@@ -97,17 +98,17 @@ def test_celery_runs_in_django_in_a_test_and_on_three_hosts_of_which_one_is_lost
 @pytest.mark.wide
 def test_one_of_two_beats_is_the_sender():
     application = block(TUTORIAL, "def add").replace('"tasks"', '"shop"')
-    with follow(BEAT) as reader:
+    with Reader() as reader:
         begin_the_tutorial(reader)
         reader.save("shop.py", application)
         reader.append("shop.py", 'app.config_from_object("schedule")')
-        reader.save("schedule.py", block(BEAT, "crontab("))
+        reader.save("schedule.py", block(CELERY, "crontab("))
         for line in ("this beat now sends", "this beat stands by"):
-            reader.enter(inline(BEAT, "celery -A shop beat"))
-            reader.servers[-1].wait_for(inline(BEAT, line))
+            reader.enter(inline(CELERY, "celery -A shop beat"))
+            reader.servers[-1].wait_for(inline(CELERY, line))
         reader.replace["URL"] = "rafthttp://127.0.0.1:8100"
-        status = reader.enter(inline(BEAT, "rafthttp status"))
-        assert_shows(block(BEAT, "sender").replace("web1", "…"), status)
+        status = reader.enter(inline(CELERY, "rafthttp status"))
+        assert_shows(block(CELERY, "sender").replace("web1", "…"), status)
 
 
 @pytest.mark.wide

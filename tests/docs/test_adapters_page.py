@@ -1,4 +1,4 @@
-"""The reference of the adapters has the options that they accept, with their defaults."""
+"""The pages of the adapters have the options that they accept, with their defaults."""
 
 import inspect
 from ast import literal_eval
@@ -17,10 +17,11 @@ from rafthttp.contrib.limits import _OPTIONS as LIMITS_OPTIONS
 from rafthttp.contrib.limits import AsyncStorage
 from rafthttp.contrib.options import CONNECTION_OPTIONS
 
-PAGE = "docs/redis/moving.md"
+CACHE = "docs/redis/cache.md"
+CONNECTIONS = "docs/redis/connections.md"
 DJANGO, LIMITS, CONNECTION = (
-    {name: literal_eval(row[0].strip("`")) for name, row in rows(PAGE, heading).items()}
-    for heading in ("Django", "`limits`", "Connection")
+    {name: literal_eval(row[0].strip("`")) for name, row in rows(page, heading).items()}
+    for page, heading in ((CACHE, "Django"), (CACHE, "Rate limits"), (CONNECTIONS, "Options"))
 )
 
 

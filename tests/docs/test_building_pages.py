@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from harness.pages import ROOT, block, follow, inline, run_python
+from harness.pages.markdown import commands
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command, query
 
@@ -18,19 +19,12 @@ RETRY = "docs/state/errors.md"
 STATE = "docs/state/shared-state.md"
 TASK = "docs/features/tasks.md"
 WORKERS = "docs/processes/run-a-member.md"
-CACHE = "docs/redis/cache.md"
 
 
 def test_the_section_on_workers_begins_with_a_program_and_its_output_and_has_no_bold_text():
     text = (ROOT / WORKERS).read_text("utf-8")
     section = text.partition("\n## Run several workers\n")[2].partition("\n##")[0]
     assert re.findall(r"(?m)^```(\w+)", section) == ["python", "console"]
-    assert "**" not in text
-
-
-def test_the_page_of_the_cache_begins_with_the_member_and_has_no_bold_text():
-    text = (ROOT / CACHE).read_text("utf-8")
-    assert text.partition("```")[2].startswith("console\n$ rafthttp member")
     assert "**" not in text
 
 
@@ -76,12 +70,13 @@ class TestPrograms:
 
     @pytest.mark.wide
     def test_an_order_gets_its_receipt_in_the_server_and_then_in_a_worker(self):
-        with follow(TASK) as reader:
+        reason = "they need a dead letter; tests/docs/test_queue_pages.py runs them"
+        of_operator = [line for line in commands(TASK) if re.search("queue|RAFTHTTP_URL", line)]
+        with follow(TASK, not_run=dict.fromkeys(of_operator, reason)) as reader:
             reader.enter(inline(TASK, "pip install"))
             reader.save("orders.py", block(TASK, "class Shop"))
             reader.run(block(TASK, "$ uvicorn"))
             reader.servers[0].wait_for("receipt for tea")
-            reader.run(block(TASK, "queue revive"))
             reader.interrupt(reader.servers[0])
 
             reader.run(block(TASK, "$ rafthttp worker"))

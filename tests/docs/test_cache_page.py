@@ -1,4 +1,4 @@
-"""The page "Replace Redis", block by block."""
+"""The page about the cache, block by block."""
 
 import re
 from datetime import timedelta
@@ -14,7 +14,7 @@ from rafthttp.contrib.outages import Outage
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
 PAGE = "docs/redis/cache.md"
-ADAPTERS = "docs/redis/moving.md"
+CONNECTIONS = "docs/redis/connections.md"
 
 FASTAPI_APP = """
 import rafthttp.contrib.limits
@@ -67,7 +67,7 @@ def test_the_fastapi_application_admits_three_requests():
     with Reader() as reader:
         start_member(reader)
         reader.enter("pip install raft-http[limits] fastapi uvicorn")
-        reader.save("shop.py", FASTAPI_APP + block(ADAPTERS, "limiter.hit"))
+        reader.save("shop.py", FASTAPI_APP + block(PAGE, "limiter.hit"))
         reader.enter("uvicorn shop:app")
         output = reader.enter("curl -s 'http://127.0.0.1:8000/?[1-4]'")
     assert 'nullnullnull{"detail":"Too Many Requests"}' in output
@@ -78,7 +78,7 @@ def test_the_fastapi_application_admits_three_requests():
 def test_a_django_project_with_its_own_node_keeps_its_sessions_in_the_cache():
     additions = {
         "settings": re.sub(r'"LOCATION".*', "", block(PAGE, "CACHES")),
-        "wsgi": block(ADAPTERS, "node.wsgi(application)"),
+        "wsgi": block(CONNECTIONS, "node.wsgi(application)"),
     }
     with Reader() as reader:
         count_visits_in_django(reader, additions)
@@ -155,7 +155,7 @@ async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
             request.session.clear()
         return visits
 
-    code = block(ADAPTERS, "SessionStore") + "\nstores.append(Store())"
+    code = block(PAGE, "SessionStore") + "\nstores.append(Store())"
     code = code.replace('members="rafthttp://127.0.0.1:8100", ', "")  # it has its own node
     await run_python(code, SECRET_KEY="secret", stores=stores)
     app.add_middleware(SessionAutoloadMiddleware)

@@ -16,7 +16,6 @@ from rafthttp import Lock, Node
 from rafthttp.features.jobs import schedules
 
 PAGE = "docs/features/jobs.md"
-REFERENCE = "docs/features/locks.md"
 
 
 @pytest.fixture(autouse=True)
@@ -38,7 +37,7 @@ async def test_each_shop_is_a_job():
     async def sync_shop(shop, lock, due):
         synced.add((shop, lock.name))
 
-    code = block(REFERENCE, "sync_shop").replace("minutes=10", "seconds=0.1")
+    code = block(PAGE, "sync_shop").replace("minutes=10", "seconds=0.1")
     await run_python(code, node=node, sync_shop=sync_shop, timedelta=timedelta, partial=partial)
     async with node:
         await until(lambda: len(synced) == 2)
@@ -96,9 +95,7 @@ async def test_an_election_does_not_interrupt_a_job_without_a_schedule(tmp_path)
 
 async def test_a_download_that_hangs_is_cancelled():
     node = Node(Empty)
-    code = block(REFERENCE, "fetch_prices").replace(
-        "every=60, timeout=45", "every=0.1, timeout=0.01"
-    )
+    code = block(PAGE, "fetch_prices").replace("every=60, timeout=45", "every=0.1, timeout=0.01")
     names = {"Lock": Lock, "datetime": datetime, "download_prices": asyncio.Event().wait}
     await run_python(code, node=node, **names)
     async with node:
@@ -106,7 +103,7 @@ async def test_a_download_that_hangs_is_cancelled():
 
 
 def test_the_page_has_only_shorthands_that_exist():
-    text = (ROOT / REFERENCE).read_text("utf-8")
+    text = (ROOT / PAGE).read_text("utf-8")
     assert len({str(schedules.Cron(one)) for one in re.findall(r"`(@\w+)`", text)}) == 5
 
 
@@ -116,16 +113,10 @@ def test_a_week_begins_on_thursday_and_the_first_of_six_fields_is_the_second():
     assert six.following(3600) == 3600 + 3 * 60
 
 
-def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_page_shows():
-    page = (ROOT / "docs/operate/repair.md").read_text("utf-8")
-    section = page.split("## A lock or a job has a problem\n")[1].split("\n## ")[0]
-    modules = (
-        "features/jobs/runner",
-        "features/jobs/call",
-        "features/jobs/job_call",
-        "features/locks/keeper",
-        "support/supervisor",
-    )
+def test_the_source_has_each_log_line_that_the_page_shows():
+    page = (ROOT / PAGE).read_text("utf-8")
+    section = page.split("## Troubleshoot\n")[1].split("\n## ")[0]
+    modules = ("features/jobs/runner", "features/jobs/call", "features/jobs/job_call")
     # The values of the examples, and what is left out, stand where the source has placeholders.
     texts = [
         re.sub(r"%(s|g|\.0f)", "…", node.value)
@@ -136,5 +127,5 @@ def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_
     lines = re.findall(r"(?m)^\| `(.*?)` \|", section)
     assert lines
     for line in lines:
-        beginning = re.sub(r"report|n1|renews locks|\d+", "…", line.removesuffix("…"))
+        beginning = re.sub(r"report|\d+", "…", line.removesuffix("…"))
         assert any(text.startswith(beginning) for text in texts), line

@@ -1,17 +1,19 @@
-"""The page of limits has the figures of the code."""
+"""The page of limits, and the limits that end other pages, have the figures of the code."""
 
 import inspect
 import re
 
+import pytest
+
 from harness.releases.library import ROOT
 from rafthttp import Config, migration
-from rafthttp.contrib.celery import settings
+from rafthttp.contrib.celery import request, settings
 from rafthttp.contrib.channels import layer
 from rafthttp.contrib.django import tasks_backend
 from rafthttp.features.cache import feature, samples
 from rafthttp.features.cache import records as cache
 from rafthttp.features.cache.local import table
-from rafthttp.features.jobs import job, jobs, task_settings
+from rafthttp.features.jobs import job, jobs
 from rafthttp.features.locks import claims
 from rafthttp.features.queues import last_runs, revocations, ring
 from rafthttp.features.queues import records as queues
@@ -25,22 +27,52 @@ from rafthttp.state.sessions import answers
 from rafthttp.state.sessions import table as sessions
 from rafthttp.state.values import packing
 
-TEXT = (ROOT / "docs/reference/limits.md").read_text("utf-8")
-UNITS = {" years": 365 * 86400, "": 1, " s": 1, " KiB": 1 << 10, " MiB": 1 << 20}
+MIB = 1 << 20
+UNITS = {"": 1, " broadcasts": 1, " s": 1, " years": 365 * 86400, " KiB": 1 << 10, " MiB": MIB}
+CONFIG = Config("n1")
+MIGRATION_SECONDS = inspect.signature(migration).parameters["timeout"].default
 
-
-def test_each_row_has_the_limit_of_the_code():
-    rows = re.findall(r"(?m)^\| ([^|]+) \| ([\d,.]+)([^|]*) \|", TEXT.partition("## Memory")[0])
-    shown = {name: float(number.replace(",", "")) * UNITS[unit] for name, number, unit in rows}
-    config = Config("n1")
-    migration_timeout = inspect.signature(migration).parameters["timeout"]
-    assert shown == {
+TABLES = {
+    "reference/limits": {
+        "a command": CONFIG.entry_size_bytes_max,
+        "commands under way": CONFIG.pending_applies_max,
+        "size of commands under way": CONFIG.pending_bytes_max,
+        "levels of nesting in an argument": packing.ARGUMENT_DEPTH_MAX,
+        "levels of nesting in a field or result": packing.DEPTH_MAX,
+        "a result that a member sends to a web worker or a client": ANSWER_SIZE_BYTES_MAX,
+        "a result that is kept for a retry": answers.ANSWER_SIZE_BYTES_MAX,
+        "keys of `call_once`, with their results": sessions.KEYS_SIZE_BYTES_MAX,
+        "clients' sessions, with their results": sessions.SESSIONS_SIZE_BYTES_MAX,
+        "time of a migration in its trial": MIGRATION_SECONDS,
+        "backups from before migrations, on each member": BACKUPS_MAX,
+        "a state on disk that is saved before a first snapshot arrives": undo._SAVED_SIZE_BYTES_MAX,
+        "a key of the key-value service": model.KEY_SIZE_BYTES_MAX,
+        "the log that a leader keeps for a member that catches up": CONFIG.catch_up_bytes_max,
+        "the entries that are written while a member erases": MOVED_BY_ERASURE_BYTES_MAX,
+    },
+    "features/tasks": {
+        "due messages of one queue": queues.SIZE_BYTES_DEFAULT,
+        "delayed messages of one queue": queues.SIZE_BYTES_DEFAULT,
+        "dead letters of one `@node.task`": queues.SIZE_BYTES_DEFAULT,
+        "due messages of all queues": queues.TOTAL_BYTES_DEFAULT,
+        "delayed messages of all queues": queues.TOTAL_BYTES_DEFAULT,
+        "dead letters of every `@node.task` together": queues.TOTAL_BYTES_DEFAULT,
+        "other dead letters, as of Celery and Django": queues.DEAD_MAX,
+        "size of all other dead letters": queues.DEAD_BYTES_MAX,
+        "queues": queues.QUEUES_MAX,
+        "a message": queues.BODY_SIZE_BYTES_MAX,
+        "a priority, above or below zero": queues.PRIORITY_MAX,
+        "the delay of a message": TTL_SECONDS_MAX,
+    },
+    "features/broadcasts": {
+        "a broadcast": queues.BODY_SIZE_BYTES_MAX,
+        "the history": ring.BROADCASTS_MAX,
+        "size of the history": ring.SIZE_BYTES_MAX,
+    },
+    "redis/cache": {
         "one namespace": cache.SIZE_BYTES_DEFAULT,
-        "Celery's results": cache.SIZE_BYTES_DEFAULT,
-        "results of Django's tasks": cache.SIZE_BYTES_DEFAULT,
-        "unfinished chords": settings.CHORDS_SIZE_BYTES_DEFAULT,
         "namespaces with keys": cache.NAMESPACES_MAX,
-        "a value or a task's result": cache.VALUE_SIZE_BYTES_MAX,
+        "a value": cache.VALUE_SIZE_BYTES_MAX,
         "characters of a key": cache.KEY_LENGTH_MAX,
         "keys in one call": cache.KEYS_MAX,
         "size of one call": cache.OPERATION_SIZE_BYTES_MAX,
@@ -49,48 +81,48 @@ def test_each_row_has_the_limit_of_the_code():
         "keys in one local read": table.READ_KEYS_MAX,
         "size of one local read": table.RECORD_BYTES_MAX,
         "keys that a member marks as recently read, per second": samples.SAMPLE_KEYS_MAX,
-        "due messages of one queue": queues.SIZE_BYTES_DEFAULT,
-        "delayed messages of one queue": queues.SIZE_BYTES_DEFAULT,
-        "due messages of all queues": queues.TOTAL_BYTES_DEFAULT,
-        "delayed messages of all queues": queues.TOTAL_BYTES_DEFAULT,
+    },
+    "redis/celery": {
+        "a result": cache.VALUE_SIZE_BYTES_MAX,
+        "all results": cache.SIZE_BYTES_DEFAULT,
+        "unfinished chords": settings.CHORDS_SIZE_BYTES_DEFAULT,
         "replies of `rpc://` in all queues": queues.TOTAL_BYTES_DEFAULT,
-        "queues": queues.QUEUES_MAX,
-        "a message or broadcast": queues.BODY_SIZE_BYTES_MAX,
-        "a task of Django": tasks_backend._MESSAGE_SIZE_BYTES_MAX,
-        "a message of Channels": layer._MESSAGE_BYTES_MAX,
-        "a priority, above or below zero": queues.PRIORITY_MAX,
-        "the delay of a message": TTL_SECONDS_MAX,
-        "dead letters of one `@node.task`": queues.SIZE_BYTES_DEFAULT,
-        "dead letters of every `@node.task` together": queues.TOTAL_BYTES_DEFAULT,
-        "other dead letters": queues.DEAD_MAX,
-        "size of all other dead letters": queues.DEAD_BYTES_MAX,
-        "recent broadcasts": ring.BROADCASTS_MAX,
-        "size of recent broadcasts": ring.SIZE_BYTES_MAX,
         "ids of revoked tasks": revocations.RECENT_MAX,
-        "entries of Celery beat": last_runs.ENTRIES_MAX,
-        "time for a running `@node.task` when its process stops": task_settings.STOP_SECONDS,
-        "a command": config.entry_size_bytes_max,
-        "commands under way": config.pending_applies_max,
-        "size of commands under way": config.pending_bytes_max,
-        "levels of nesting in an argument": packing.ARGUMENT_DEPTH_MAX,
-        "levels of nesting in a field or result": packing.DEPTH_MAX,
-        "a result that a member sends to a web worker": ANSWER_SIZE_BYTES_MAX,
-        "a result that is kept for a retry": answers.ANSWER_SIZE_BYTES_MAX,
-        "keys of `call_once`, with their results": sessions.KEYS_SIZE_BYTES_MAX,
-        "clients' sessions, with their results": sessions.SESSIONS_SIZE_BYTES_MAX,
-        "time of a migration in its trial": migration_timeout.default,
-        "backups from before migrations, on each member": BACKUPS_MAX,
-        "holders and waiters of locks": claims.CLAIMS_MAX,
-        "characters of a lock's name": claims.NAME_LENGTH_MAX,
-        "jobs of a node": jobs.JOBS_MAX,
-        "characters of a job's name": job.NAME_LENGTH_MAX,
-        "a state on disk that is saved before a first snapshot arrives": undo._SAVED_SIZE_BYTES_MAX,
-        "a key of the key-value service": model.KEY_SIZE_BYTES_MAX,
-        "the log that a leader keeps for a member that catches up": config.catch_up_bytes_max,
-        "the entries that are written while a member erases": MOVED_BY_ERASURE_BYTES_MAX,
-    }
+        "entries of beat": last_runs.ENTRIES_MAX,
+        "characters of a string in an event": request._EVENT_TEXT_LENGTH_MAX,
+    },
+    "redis/django-tasks": {
+        "a task": tasks_backend._MESSAGE_SIZE_BYTES_MAX,
+        "a result": cache.VALUE_SIZE_BYTES_MAX,
+        "all results": cache.SIZE_BYTES_DEFAULT,
+    },
+}
+
+SENTENCES = [
+    ("features/locks", "{} holders and waiters", claims.CLAIMS_MAX),
+    ("features/locks", "up to {} holders", claims.FENCES_MAX),
+    ("features/locks", "{} characters", claims.NAME_LENGTH_MAX),
+    ("features/jobs", "{} jobs", jobs.JOBS_MAX),
+    ("features/jobs", "{} characters", job.NAME_LENGTH_MAX),
+    ("features/tasks", "{} bytes of overhead", queues.MESSAGE_COST_BYTES),
+    ("redis/cache", "{} bytes of overhead", cache.KEY_COST_BYTES),
+    ("redis/channels", "{} MiB", layer._MESSAGE_BYTES_MAX / MIB),
+    ("redis/moving", "{} MiB", cache.VALUE_SIZE_BYTES_MAX / MIB),
+]
 
 
-def test_keys_and_messages_count_as_the_page_says():
-    assert f"that of its value, and {cache.KEY_COST_BYTES} bytes" in TEXT
-    assert f"its size and {queues.MESSAGE_COST_BYTES} bytes" in TEXT
+def read(page):
+    return (ROOT / f"docs/{page}.md").read_text("utf-8")
+
+
+@pytest.mark.parametrize("page", TABLES)
+def test_each_row_has_the_limit_of_the_code(page):
+    tables = "".join(re.findall(r"(?m)^\| what \| limit \|.*\n((?:\|.*\n)+)", read(page)))
+    rows = re.findall(r"(?m)^\| ([^|]+) \| ([\d,.]+)([^|]*) \|", tables)
+    shown = {name: float(number.replace(",", "")) * UNITS[unit] for name, number, unit in rows}
+    assert shown == TABLES[page]
+
+
+@pytest.mark.parametrize(("page", "phrase", "number"), SENTENCES)
+def test_a_sentence_has_the_limit_of_the_code(page, phrase, number):
+    assert " " + phrase.format(f"{number:,g}") in read(page)

@@ -10,14 +10,13 @@ import pytest
 from websockets.asyncio.client import connect
 
 from harness.pages import Reader, Terminal, block, inline, run_python
+from harness.pages.markdown import split_commands
 from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until, wait_until
 from rafthttp import Node, StateMachine, cancel_task, command
 from rafthttp.features.queues import calls, ring
 
 BROADCAST = "docs/features/broadcasts.md"
-OPERATING = "docs/features/tasks.md"
-REFERENCE = "docs/features/tasks.md"
 TASK = "docs/features/tasks.md"
 
 FAILING_SITE = """
@@ -53,7 +52,7 @@ async def test_a_message_with_options_is_delayed_and_takes_a_second_one_with_its
 
 
 async def test_a_task_is_moved_by_a_command_and_cancelled_by_its_key():
-    code = "class Shop(StateMachine):\n" + indent(block(REFERENCE, "def postpone"), "    ")
+    code = "class Shop(StateMachine):\n" + indent(block(TASK, "def postpone"), "    ")
     names = {"StateMachine": StateMachine, "command": command, "cancel_task": cancel_task}
     shop = (await run_python(code, **names)).Shop
     node = Node(shop)
@@ -127,14 +126,14 @@ async def test_the_handler_of_a_closed_websocket_ends_quietly(caplog, monkeypatc
 def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
     (tmp_path / "shop.py").write_text(FAILING_SITE)
     with Terminal(tmp_path) as terminal:
-        terminal.environment["RAFTHTTP_URL"] = terminal.local("http://127.0.0.1:8000")
+        terminal.run("$ export RAFTHTTP_URL=http://127.0.0.1:8000")
         terminal.run("$ RAFTHTTP_ADDRESS=127.0.0.1:8000 uvicorn shop:app")
         terminal.ready("127.0.0.1:8000", path="/raft/healthz")
         terminal.run("$ curl --fail -X POST http://127.0.0.1:8000/")
         wait_until(lambda: '"dead": 1' in terminal.run("$ rafthttp queue list --json"))
-        terminal.run(block(OPERATING, "queue list"))
-        terminal.run(block(OPERATING, "queue revive"))
-        assert "134.2 MB" in terminal.run(block(OPERATING, "queue limit"))
+        terminal.run(block(TASK, "queue list"))
+        terminal.run(block(TASK, "queue revive"))
+        assert "134.2 MB" in terminal.run(block(TASK, "queue limit"))
 
 
 @pytest.mark.wide
@@ -146,8 +145,10 @@ def test_a_dead_letter_shows_its_error_and_runs_once_the_cause_is_fixed():
         reader.enter(inline(TASK, "pip install"))
         reader.save("orders.py", program)
         reader.run(block(TASK, "$ uvicorn"))
-        list_queues = "rafthttp queue list --json --url http://127.0.0.1:8000"
-        wait_until(lambda: '"dead": 1' in reader.enter(list_queues))
+        reader.run("$ export RAFTHTTP_URL=http://127.0.0.1:8000")
+        wait_until(lambda: '"dead": 1' in reader.enter("rafthttp queue list --json"))
         reader.save("letterhead", "")
-        assert "FileNotFoundError" in reader.run(block(TASK, "queue revive"))
+        (show, _), (revive, _) = split_commands(block(TASK, "queue revive"))
+        assert "FileNotFoundError" in reader.enter(show)
+        reader.enter(revive)
         reader.servers[0].wait_for("receipt for tea")

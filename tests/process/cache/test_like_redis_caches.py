@@ -34,7 +34,7 @@ from rafthttp.contrib import django as our_django
 
 pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
 
-MANUAL = Path(__file__).parents[3] / "docs/redis/moving.md"
+MANUAL = Path(__file__).parents[3] / "docs/redis/cache.md"
 HOUR = 3600
 VALUES = [None, True, 0, -(2**63), 2**70, 1.5, "", "7", b"\xff", (1, [2]), {"a": {1}}, Decimal(1)]
 KEYS = ["", "a b\n*", "ключ", "k" * 2000, 7, UUID(int=1), b"bytes"]

@@ -86,8 +86,8 @@ def test_every_public_method_is_compared_or_shared_or_in_the_table():
         parameters = inspect.signature(method).parameters.values()
         return [(parameter.name, parameter.kind, parameter.default) for parameter in parameters]
 
-    page = (ROOT / "docs/redis/moving.md").read_text()
-    rows = "".join(re.findall(r"(?m)^\| Channels \|.*", page))
+    page = (ROOT / "docs/redis/channels.md").read_text()
+    rows = page.partition("## Differences from Redis")[2]
     for name in list_public_methods(RedisChannelLayer):
         original = getattr(RedisChannelLayer, name)
         if name in ONLY_IN_REDIS:

@@ -19,10 +19,8 @@ from harness.pages import block
 
 SYSTEMD = "docs/deploy/systemd.md"
 BACKUP = "docs/operate/backups.md"
-GUNICORN = "docs/deploy/systemd.md"
 COMPOSE = "docs/deploy/compose.md"
 KUBERNETES = "docs/deploy/kubernetes.md"
-DEPLOYMENT = "docs/deploy/systemd.md"
 KEY_VALUE = "docs/embed/key-value.md"
 
 APP = "/opt/rafthttp/app"
@@ -319,9 +317,9 @@ class TestBackup:
 class TestOwnUser:
     def test_the_web_server_reads_locally_also_after_a_restart_of_the_member(self, host):
         add_variables(host, block(SYSTEMD, "RAFTHTTP_ID=") + block(SYSTEMD, "CELERY_BROKER_URL"))
-        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(DEPLOYMENT, "reads.conf"))
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(SYSTEMD, "reads.conf"))
         host.append(f"{APP}/shop/wsgi.py", CACHE_READER)
-        host.append("/etc/systemd/system/rafthttp-web.service", block(DEPLOYMENT, "User=shop"))
+        host.append("/etc/systemd/system/rafthttp-web.service", block(SYSTEMD, "User=shop"))
         host.run("id shop || useradd --create-home shop\nsystemctl start rafthttp-web")
         self.assert_reads_locally(host)
         host.run("systemctl restart rafthttp")  # systemd deletes the directory of the socket
@@ -351,7 +349,7 @@ class TestExistingMember:
             systemctl stop rafthttp-by-hand
         """)
         add_variables(host, f"RAFTHTTP_ADDRESS={address}\nRAFTHTTP_MEMBERS={address}")
-        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(DEPLOYMENT, "mv -T"))
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(SYSTEMD, "mv -T"))
         start_member(host, url)
         assert_tasks_wait(host, url, "/home/shop/secret")
         assert status_of(host, f"{url}/metrics") == 200
@@ -420,9 +418,9 @@ def gunicorn_units(host):
     host.run(f"cp -r examples/django_project {APP}")
     host.append(f"{APP}/theatre/raft.py", NODE_TASKS)
     write_certificates(host, "/etc/nginx/tls")
-    add_variables(host, block(GUNICORN, "RAFTHTTP_ADDRESS=") + "DJANGO_ALLOWED_HOSTS=10.0.0.1")
+    add_variables(host, block(SYSTEMD, "RAFTHTTP_ADDRESS=https") + "DJANGO_ALLOWED_HOSTS=10.0.0.1")
     host.run("systemctl start nginx")
-    host.follow(block(GUNICORN, "systemctl enable"))
+    host.follow(block(SYSTEMD, "systemctl reload nginx"))
     host.run(f"{SEATS_BEHIND_NGINX}/A1?user=ann -X POST")
     assert_tasks_run(host, "release-1")
 
@@ -438,7 +436,7 @@ class TestGunicorn:
         self.assert_works(host)
 
     def test_a_reload_takes_new_code_and_refuses_broken_code(self, host):
-        reload_new_code(host, f"{APP}/theatre/raft.py", block(GUNICORN, "release wait"))
+        reload_new_code(host, f"{APP}/theatre/raft.py", block(SYSTEMD, "release wait --url https"))
         self.assert_works(host)
 
     def test_it_works_with_a_new_secret(self, host):
@@ -450,7 +448,7 @@ class TestGunicorn:
 
     def test_celery_reaches_the_member_through_nginx(self, host):
         hide_local_socket(host)
-        host.follow(block(GUNICORN, "authority.conf"))
+        host.follow(block(SYSTEMD, "authority.conf"))
         start_celery(host, port="443")
         assert_tasks_run(host, "celery")
 

@@ -20,7 +20,6 @@ from harness.pages.markdown import ROOT
 
 SYSTEMD = "docs/deploy/systemd.md"
 KUBERNETES = "docs/deploy/kubernetes.md"
-MANIFESTS = "docs/deploy/kubernetes.md"
 
 # The node has one processor and 4 GiB.
 VALUES = """
@@ -175,7 +174,7 @@ def gunicorn(node):
         sed -i 's/replicas: 3/replicas: 1/; s/,rafthttp-1.*443//; /minDomains/d' \\
             deploy/gunicorn/kubernetes.yaml
     """)
-    node.follow(block(MANIFESTS, "rafthttp-nginx"))
+    node.follow(block(KUBERNETES, "rafthttp-nginx"))
     wait_until_ready(node, 1)
 
 

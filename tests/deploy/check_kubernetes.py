@@ -28,12 +28,8 @@ from harness.processes.program import Program
 from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER
 from rafthttp.version import VERSION
 
-CHART = "docs/deploy/kubernetes.md"
-CHART_REFERENCE = "docs/deploy/kubernetes.md"
-CHART_TLS = "docs/deploy/kubernetes.md"
+GUIDE = "docs/deploy/kubernetes.md"
 TLS = "docs/deploy/tls.md"
-REPAIR = "docs/deploy/kubernetes.md"
-MANIFESTS = "docs/deploy/kubernetes.md"
 KEY_VALUE = "docs/embed/key-value.md"
 
 MANIFEST = "deploy/celery/kubernetes.yaml"
@@ -53,7 +49,7 @@ def start(request):
             logs = LOGS / request.node.name
             print(f"The logs are in {logs}")
             cluster = stack.enter_context(Cluster(logs, Settings(**settings)))
-            cluster.write("values.yaml", block(CHART, "members: 3"))
+            cluster.write("values.yaml", block(GUIDE, "members: 3"))
             return cluster
 
         yield start_cluster
@@ -80,7 +76,7 @@ def set_values(cluster, snippet="{}", **values):
 
 def install(cluster, count=3):
     set_values(cluster, members=count)
-    console = replace(block(CHART, "helm install"), "=3 ", f"={count} ")
+    console = replace(block(GUIDE, "helm install"), "=3 ", f"={count} ")
     if count == 3:
         follow(cluster, console)
     else:
@@ -91,16 +87,16 @@ def install(cluster, count=3):
 
 
 def start_load(cluster, url=SERVICE_URL, **options):
-    follow(cluster, block(CHART, "--client client.key"))
+    follow(cluster, block(GUIDE, "--client client.key"))
     return Load(cluster, url, **options)
 
 
 def upgrade(cluster):
-    follow(cluster, block(CHART, "helm upgrade"))
+    follow(cluster, block(GUIDE, "helm upgrade"))
 
 
 def stop_all_members(cluster):
-    stop = commands_of(block(REPAIR, "rafthttp deploy/helm -f values.yaml --set maintenance"))
+    stop = commands_of(block(GUIDE, "rafthttp deploy/helm -f values.yaml --set maintenance"))
     cluster.run(f"{stop.strip()} --set allowDowntime=true")
 
 
@@ -108,10 +104,10 @@ def refusal_of(cluster, flags):
     """Return why the chart refuses an upgrade, and check that it has changed nothing."""
     members = Members(cluster)
     before = members.uids(), cluster.get("statefulset rafthttp")["spec"]
-    output = cluster.run_refused(f"{commands_of(block(CHART, 'helm upgrade')).strip()} {flags}")
+    output = cluster.run_refused(f"{commands_of(block(GUIDE, 'helm upgrade')).strip()} {flags}")
     assert "Nothing was changed" in output
     assert (members.uids(), cluster.get("statefulset rafthttp")["spec"]) == before
-    return cluster.follow(block(CHART_REFERENCE, "kubectl logs job/rafthttp-check"))
+    return cluster.follow(block(GUIDE, "kubectl logs job/rafthttp-check"))
 
 
 def fetch(cluster, method, url, token=""):
@@ -125,7 +121,7 @@ def versions(members):
 def back_up(cluster, load):
     """Take a backup. Return the acknowledged parked tasks that it must have, and may have."""
     before = load.names("parked")
-    follow(cluster, block(REPAIR, "rafthttp backup"))
+    follow(cluster, block(GUIDE, "rafthttp backup"))
     load.wait_for_progress()
     return before, load.names("parked")
 
@@ -144,7 +140,7 @@ def lose_all_volumes_but_that_of_member_1(cluster, members):
 
 def till_command():
     """Return the guide's command for an application that reads at its boot, for `till.py`."""
-    return yaml.safe_load(replace(block(CHART, '--port, "8000"'), '"app:', '"till:'))["command"]
+    return yaml.safe_load(replace(block(GUIDE, '--port, "8000"'), '"app:', '"till:'))["command"]
 
 
 def ask_till(cluster, pod, method, path):
@@ -163,7 +159,7 @@ def assert_booted_with_euros(cluster, members):
 
 def store_certificate(cluster):
     """Let the guide's authority sign a new certificate, store it, and return it."""
-    cluster.follow(block(CHART_TLS, "openssl req"))
+    cluster.follow(block(GUIDE, "openssl req"))
     return cluster.read("tls.crt").strip()
 
 
@@ -192,21 +188,21 @@ class TestChart:
         cluster = start()
         members = install(cluster)
         assert len({members.node_of(pod) for pod in members.names(3)}) == 3
-        follow(cluster, block(CHART, "--client client.key"))
+        follow(cluster, block(GUIDE, "--client client.key"))
         old_pods = members.uids()
-        set_values(cluster, block(CHART, "worker:"), networkPolicy={"enabled": True})
+        set_values(cluster, block(GUIDE, "worker:"), networkPolicy={"enabled": True})
         upgrade(cluster)
         assert members.uids() == old_pods
         load = Load(cluster, SERVICE_URL, has_worker=False)
 
-        follow(cluster, block(CHART, "rafthttp-metrics"))
+        follow(cluster, block(GUIDE, "rafthttp-metrics"))
         token = "$(kubectl get secret rafthttp-metrics -o jsonpath={.data.token} | base64 -d)"
         url = "http://rafthttp-0.rafthttp-members.default:8101/metrics"
         assert "raft_is_leader" in fetch(cluster, "GET", url, token)
 
         set_values(cluster, image=NEXT_MEMBER_IMAGE)
         upgrade(cluster)
-        follow(cluster, block(CHART, "release wait"))
+        follow(cluster, block(GUIDE, "release wait"))
         assert members.images() == {NEXT_MEMBER_IMAGE}
         assert members.ready() == set(members.names(3))
         members.wait_until_complete()
@@ -225,7 +221,7 @@ class TestChart:
             assert not members.ready()
             assert members.images() == {MEMBER_IMAGE}
             upgrade(cluster)
-        follow(cluster, block(CHART, "release wait"))
+        follow(cluster, block(GUIDE, "release wait"))
         assert versions(members) == {VERSION}
         load.assert_nothing_lost()
 
@@ -235,11 +231,11 @@ class TestChart:
         load = start_load(cluster)
         old_pods = members.uids()
         set_values(cluster, command=["rafthttp", "member", "--no-such-flag"])
-        cluster.run_refused(replace(commands_of(block(CHART, "helm upgrade")), "30m", "60s"))
+        cluster.run_refused(replace(commands_of(block(GUIDE, "helm upgrade")), "30m", "60s"))
         assert len(members.ready()) == 2
         assert len(members.uids() & old_pods) == 2
 
-        follow(cluster, block(CHART, "helm rollback"))
+        follow(cluster, block(GUIDE, "helm rollback"))
         members.wait_until_complete()
         assert len(members.uids() & old_pods) == 2
         load.assert_nothing_lost()
@@ -251,13 +247,13 @@ class TestChart:
         leader = members.leader()
         other = next(pod for pod in members.names(3) if pod != leader)
         other_node = members.node_of(other)
-        console = replace(block(CHART, "kubectl drain"), "node-a", members.node_of(leader))
+        console = replace(block(GUIDE, "kubectl drain"), "node-a", members.node_of(leader))
         drain, uncordon = commands_of(console).splitlines()
         cluster.run(drain)
         load.wait_for_progress()
         assert members.node_of(leader) is None
 
-        second_drain = replace(commands_of(block(CHART, "kubectl drain")), "node-a", other_node)
+        second_drain = replace(commands_of(block(GUIDE, "kubectl drain")), "node-a", other_node)
         second_drain, second_uncordon = second_drain.splitlines()
         assert "disruption budget" in cluster.run_refused(f"{second_drain} --timeout 10s")
         assert other in members.ready()
@@ -272,7 +268,7 @@ class TestChart:
         assert "allowDowntime=true" in refusal_of(cluster, "--set members=3")
         set_values(cluster, members=3)
         with load.outage():
-            follow(cluster, block(CHART, "30m --set allowDowntime=true"))
+            follow(cluster, block(GUIDE, "30m --set allowDowntime=true"))
         members.wait_until_complete(3)
         set_values(cluster, members=5)
         upgrade(cluster)
@@ -280,9 +276,9 @@ class TestChart:
 
         assert "would still count" in refusal_of(cluster, "--set members=3")
         members.make_leader("rafthttp-4")
-        follow(cluster, block(CHART_REFERENCE, "rafthttp leave"))
+        follow(cluster, block(GUIDE, "rafthttp leave"))
         set_values(cluster, members=3)
-        follow(cluster, block(CHART_REFERENCE, "kubectl delete pvc"))
+        follow(cluster, block(GUIDE, "kubectl delete pvc"))
         members.wait_until_complete(3)
 
         for count in (2, 1):
@@ -307,7 +303,7 @@ class TestChart:
 
         def store(lines):
             cluster.write("secret", "".join(f"{line}\n" for line in lines))
-            follow(cluster, block(CHART, "kubectl replace"))
+            follow(cluster, block(GUIDE, "kubectl replace"))
             for pod in members.names(3):
                 read = f"kubectl exec {pod} -- cat /secrets/secret"
                 cluster.wait_until(lambda read=read: cluster.run(read).split() == lines, "the file")
@@ -318,7 +314,7 @@ class TestChart:
         store([old, new])
         store([new, old])
         cluster.run("rm client.key; kubectl delete secret rafthttp-client")
-        follow(cluster, block(CHART, "--client client.key"))
+        follow(cluster, block(GUIDE, "--client client.key"))
         store([new])
         # Each connection is opened again, with the new secret or key.
         set_values(cluster, podAnnotations={"restarted": "1"})
@@ -331,8 +327,8 @@ class TestChart:
         cluster = start()
         cluster.follow(block(TLS, "keyCertSign"))
         first_certificate = store_certificate(cluster)
-        set_values(cluster, block(CHART_TLS, "tlsSecret:"))
-        set_values(cluster, block(CHART, "worker:"), backup={"enabled": True})
+        set_values(cluster, block(GUIDE, "tlsSecret:"))
+        set_values(cluster, block(GUIDE, "worker:"), backup={"enabled": True})
         members = install(cluster)
         load = start_load(cluster, has_worker=False, tls_secret="rafthttp-tls")
         wait_until_served(cluster, members, first_certificate)
@@ -344,7 +340,7 @@ class TestChart:
         wait_until_served(cluster, members, store_certificate(cluster))
         members.wait_until_complete()
         assert members.uids() == old_pods
-        follow(cluster, block(REPAIR, "backup-now"))
+        follow(cluster, block(GUIDE, "backup-now"))
         assert_shows("checksums  correct", cluster.run("rafthttp inspect backup.tar.gz"))
         assert "not valid for 'rafthttp-5.rafthttp-members'" in refusal_of(
             cluster, "--set members=7"
@@ -357,13 +353,13 @@ class TestChart:
         load.wait_for_progress()
 
         assert "Cannot turn TLS off without a stop" in refusal_of(cluster, "--set tlsSecret=")
-        switch = block(CHART_TLS, "helm upgrade")
+        switch = block(GUIDE, "30m --set allowDowntime=true")
         with load.outage():
             set_values(cluster, tlsSecret="")
             follow(cluster, switch)
             members.wait_until_complete()
             assert fetch(cluster, "GET", "http://rafthttp:8101/raft/readyz") == "ok"
-            set_values(cluster, block(CHART_TLS, "tlsSecret:"))
+            set_values(cluster, block(GUIDE, "tlsSecret:"))
             follow(cluster, switch)
         members.wait_until_complete()
         load.assert_nothing_lost()
@@ -383,10 +379,10 @@ class TestChart:
     )
     def test_run_an_application(self, start, ip_version, host):
         cluster = start(ip_version=ip_version)
-        command = replace(block(CHART, "app:node"), "0.0.0.0", host)
+        command = replace(block(GUIDE, "app:node"), "0.0.0.0", host)
         set_values(cluster, command, image=APPLICATION_IMAGE)
         members = install(cluster)
-        load = start_load(cluster, block(CHART, "rafthttp://rafthttp-0").strip())
+        load = start_load(cluster, block(GUIDE, "rafthttp://rafthttp-0").strip())
         assert fetch(cluster, "POST", "http://rafthttp:8101/orders") == "1"
         set_values(cluster, podAnnotations={"restarted": "1"})
         old_pods = members.uids()
@@ -402,7 +398,7 @@ class TestChart:
         load = start_load(cluster)
         ask_till(cluster, "rafthttp-0", "POST", "/sales")
         set_values(cluster, env=[EUROS])
-        assert "Active: release 2" in follow(cluster, block(CHART, "release pause"))
+        assert "Active: release 2" in follow(cluster, block(GUIDE, "release pause"))
         assert_booted_with_euros(cluster, members)
         load.assert_nothing_lost()
 
@@ -417,9 +413,9 @@ class TestRepairs:
         load = start_load(cluster)
         members.make_leader("rafthttp-2")
         old_volume = members.volume_of("rafthttp-2")
-        follow(cluster, block(REPAIR, "kubectl delete pod rafthttp-2\n"))
+        follow(cluster, block(GUIDE, "kubectl delete pod rafthttp-2\n"))
 
-        console = replace(block(CHART, "kubectl drain"), "node-a", members.node_of("rafthttp-1"))
+        console = replace(block(GUIDE, "kubectl drain"), "node-a", members.node_of("rafthttp-1"))
         drain, uncordon = commands_of(console).splitlines()
         cluster.wait_until(lambda: members.node_of("rafthttp-2"), "a node for the new pod")
         cluster.run(drain)
@@ -442,9 +438,9 @@ class TestRepairs:
         load.wait_for_progress()
 
         if is_local:
-            follow(cluster, block(REPAIR, "--force"))
+            follow(cluster, block(GUIDE, "--force"))
         else:
-            follow(cluster, replace(block(REPAIR, "out-of-service"), "node-c", node))
+            follow(cluster, replace(block(GUIDE, "out-of-service"), "node-c", node))
         members.wait_until_complete()
         assert members.node_of("rafthttp-2") != node
         assert (members.volume_of("rafthttp-2") != old_volume) == is_local
@@ -452,7 +448,7 @@ class TestRepairs:
 
     def test_back_up_on_a_schedule(self, start):
         cluster = start()
-        backup = replace(block(REPAIR, "schedule:"), "0 3 * * *", "* * * * *")
+        backup = replace(block(GUIDE, "schedule:"), "0 3 * * *", "* * * * *")
         set_values(cluster, replace(backup, "keep: 7", "keep: 1"))
         install(cluster)
         load = start_load(cluster)
@@ -465,7 +461,7 @@ class TestRepairs:
         scheduled = cluster.run(list_files)
         assert "*" not in scheduled
 
-        follow(cluster, block(REPAIR, "backup-now"))
+        follow(cluster, block(GUIDE, "backup-now"))
         assert_shows("checksums  correct", cluster.run("rafthttp inspect backup.tar.gz"))
         (kept,) = cluster.run(list_files).split()
         assert kept != scheduled
@@ -476,7 +472,7 @@ class TestRepairs:
         members = install(cluster)
         load = start_load(cluster)
         before_backup, until_backup = back_up(cluster, load)
-        follow(cluster, block(REPAIR, "helm install copy"))
+        follow(cluster, block(GUIDE, "helm install copy"))
         copy = Members(cluster, "copy-rafthttp")
         copy.wait_until_complete()
         assert copy.status()["cluster_id"] != members.status()["cluster_id"]
@@ -497,7 +493,7 @@ class TestRepairs:
         assert before_backup <= restored
         assert not restored & (load.names("parked") - until_backup)
 
-        follow(cluster, block(REPAIR, "helm uninstall"))
+        follow(cluster, block(GUIDE, "helm uninstall"))
         claims = {claim["metadata"]["name"] for claim in cluster.get("pvc")["items"]}
         assert claims == {f"data-{pod}" for pod in members.names(3)}
         load.assert_nothing_lost()
@@ -530,16 +526,16 @@ class TestRepairs:
             lose_all_volumes_but_that_of_member_1(cluster, members)
             status = "kubectl exec rafthttp-1 -- rafthttp status"
             cluster.wait_until(lambda: "recover" in cluster.attempt(status).stdout, "the advice")
-            follow(cluster, block(REPAIR, "rafthttp deploy/helm -f values.yaml --set maintenance"))
-            follow(cluster, block(REPAIR, "rafthttp recover"))
-            follow(cluster, block(REPAIR, "/data/old-"))
+            follow(cluster, block(GUIDE, "rafthttp deploy/helm -f values.yaml --set maintenance"))
+            follow(cluster, block(GUIDE, "rafthttp recover"))
+            follow(cluster, block(GUIDE, "/data/old-"))
         members.wait_until_complete()
         assert members.status()["cluster_id"] != old_id
         load.assert_nothing_lost()
 
 
 def install_manifest(cluster, path=MANIFEST):
-    follow(cluster, replace(block(MANIFESTS, "rafthttp secret"), MANIFEST, path))
+    follow(cluster, replace(block(GUIDE, "kubectl apply -f deploy/celery"), MANIFEST, path))
     members = Members(cluster)
     members.wait_until_complete()
     return members
@@ -578,12 +574,12 @@ class TestManifests:
     def test_upgrade_from_the_previous_release(self, start, path):
         cluster = start()
         members, load = install_previous_release(cluster, path)
-        console = block(MANIFESTS, "restart.sh")
+        console = block(GUIDE, "restart.sh")
         if path == KEY_VALUE_MANIFEST:
             console = block(KEY_VALUE, "kubectl apply") + console.partition("\n")[2]
         follow(cluster, console)
         if path == MANIFEST:
-            follow(cluster, block(MANIFESTS, "release wait"))
+            follow(cluster, block(GUIDE, "release wait"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
         load.assert_nothing_lost()
@@ -600,7 +596,7 @@ class TestManifests:
         ask_till(cluster, "rafthttp-0", "POST", "/sales")
         container["env"].append(EUROS)
         cluster.write(MANIFEST, yaml.safe_dump_all(objects))
-        assert "Active: release 2" in follow(cluster, block(MANIFESTS, "release pause"))
+        assert "Active: release 2" in follow(cluster, block(GUIDE, "--drain\n$ kubectl apply"))
         assert_booted_with_euros(cluster, members)
         load.assert_nothing_lost()
 
@@ -617,7 +613,7 @@ class TestManifests:
     def test_move_the_previous_release_to_the_chart(self, start):
         cluster = start()
         members, load = install_previous_release(cluster, MANIFEST)
-        follow(cluster, block(MANIFESTS, "--take-ownership"))
+        follow(cluster, block(GUIDE, "--take-ownership"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
         set_values(cluster, image=NEXT_MEMBER_IMAGE)
@@ -629,16 +625,16 @@ class TestManifests:
         cluster = start()
         members = Members(cluster)
         set_member_count(cluster, 1)
-        cluster.follow(replace(block(MANIFESTS, "rafthttp secret"), "=3 ", "=1 "))
+        cluster.follow(replace(block(GUIDE, "kubectl apply -f deploy/celery"), "=3 ", "=1 "))
         load = start_load(cluster)
-        apply, restart = commands_of(block(MANIFESTS, "restart.sh")).splitlines()
+        apply, restart = commands_of(block(GUIDE, "restart.sh")).splitlines()
         set_member_count(cluster, 3)
         with load.outage():
             cluster.run(f"{apply}\nkubectl delete pod rafthttp-0")
         cluster.run(restart)
         members.wait_until_complete(3)
 
-        leave = replace(block(CHART_REFERENCE, "rafthttp leave"), "rafthttp-4", "rafthttp-2")
+        leave = replace(block(GUIDE, "rafthttp leave"), "rafthttp-4", "rafthttp-2")
         follow(cluster, replace(leave, "rafthttp-3", "rafthttp-1"))
         set_member_count(cluster, 1)
         cluster.run(apply)
@@ -654,7 +650,7 @@ class TestManifests:
         load = start_load(cluster)
         with load.outage():
             lose_all_volumes_but_that_of_member_1(cluster, members)
-            follow(cluster, block(MANIFESTS, "rafthttp recover"))
+            follow(cluster, block(GUIDE, "--replicas=0"))
         members.wait_until_complete()
 
         # The copy has the same secret, so only the clients themselves keep the clusters apart.
@@ -664,7 +660,7 @@ class TestManifests:
             kubectl config set-context --current --namespace copy
             kubectl create secret generic rafthttp --from-file=secret --from-file=tokens
         """)
-        follow(cluster, block(MANIFESTS, "rafthttp restore"))
+        follow(cluster, block(GUIDE, "rafthttp-restore -- rafthttp restore"))
         members.wait_until_complete()
         cluster.run("kubectl config set-context --current --namespace default")
         restored = load.collect_parked(CELERY_BROKER_URL="rafthttp://rafthttp.copy:8101")

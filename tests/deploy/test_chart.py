@@ -15,8 +15,6 @@ from tools.helm import find_helm
 pytestmark = pytest.mark.slow
 
 GUIDE = "docs/deploy/kubernetes.md"
-TLS_GUIDE = "docs/deploy/kubernetes.md"
-REPAIR = "docs/deploy/kubernetes.md"
 CHART = ROOT / "deploy/helm"
 IMAGE = "registry.example.com/rafthttp:1"
 OPTIONS = {
@@ -263,8 +261,8 @@ def test_with_tls_the_probes_run_the_charts_program_as_often_as_without():
 
 
 def test_the_guides_certificate_has_the_names_that_members_and_prometheus_expect():
-    (certificate,) = parse(block(TLS_GUIDE, "kind: Certificate"))
-    (values,) = parse(block(TLS_GUIDE, "tlsSecret:"))
+    (certificate,) = parse(block(GUIDE, "kind: Certificate"))
+    (values,) = parse(block(GUIDE, "tlsSecret:"))
     secret = certificate["spec"]["secretName"]
     objects = render(members=5, **values, **OPTIONS)
     members = read_variables(list_pod_templates(objects)["statefulset/rafthttp"])
@@ -281,7 +279,7 @@ def test_the_guides_certificate_has_the_names_that_members_and_prometheus_expect
 
 
 def test_the_guide_gives_your_pods_what_the_charts_worker_has():
-    (example,) = parse(block(TLS_GUIDE, "volumeMounts:"))
+    (example,) = parse(block(GUIDE, "volumeMounts:"))
     pods = list_pod_templates(render(tlsSecret="rafthttp-tls", **OPTIONS))
     worker = pods["deployment/rafthttp-worker"]["spec"]
     for key in ("env", "volumeMounts"):
@@ -400,27 +398,16 @@ def test_a_mistyped_value_gets_a_message_that_names_it(values, cause):
     assert cause in done.stderr
 
 
-def test_the_reference_lists_exactly_the_values():
-    def list_names(values, prefix=""):
-        for name, value in values.items():
-            if isinstance(value, dict) and value:
-                yield from list_names(value, f"{prefix}{name}.")
-            else:
-                yield prefix + name
-
-    (defaults,) = parse((CHART / "values.yaml").read_text())
-    section = (ROOT / "docs/deploy/kubernetes.md").read_text().split("\n## ")[2]
-    first_cells = " ".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))
-    assert set(re.findall("`(.*?)`", first_cells)) == set(list_names(defaults))
-
-
 @pytest.mark.wide
-def test_the_guides_name_only_objects_that_their_values_and_flags_render():
+def test_the_guide_names_only_objects_that_its_values_and_flags_render():
+    not_values = (block(GUIDE, "kind: Certificate"), block(GUIDE, "volumeMounts:"))
     values = {}
-    for code in blocks(GUIDE, "yaml") + blocks(REPAIR, "yaml"):
-        values |= parse(code)[0]
-    commands = "".join(blocks(GUIDE, "console") + blocks(REPAIR, "console"))
-    commands += "".join(blocks("docs/deploy/kubernetes.md", "console"))
+    for code in blocks(GUIDE, "yaml"):
+        if code not in not_values:
+            values |= parse(code)[0]
+    steps = blocks(GUIDE, "console")
+    first_without_helm = steps.index(block(GUIDE, "kubectl apply -f deploy/celery"))
+    commands = "".join(steps[:first_without_helm])
     objects = {}
     for release, flags in re.findall(r"helm (?:install|upgrade) (\S+) deploy/helm (.*)", commands):
         flags = flags.replace("-f values.yaml", "").replace("--timeout 30m", "")

@@ -90,7 +90,7 @@ NODES = {
     "sessions": block("docs/state/errors.md", "SessionFSM("),
     "autopilot": block("docs/operate/members.md", "Node("),
     "go": block("docs/embed/go.md", "Node("),
-    "tls": block("docs/deploy/systemd.md", "Node("),
+    "tls": block("docs/deploy/tls.md", "Node("),
 }
 
 

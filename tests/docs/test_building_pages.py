@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from harness.pages import ROOT, block, follow, inline, run_python
-from harness.pages.markdown import commands
+from harness.pages import ROOT, block, blocks, follow, inline, run_python
+from harness.pages.markdown import commands, split_commands
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command, query
 
@@ -19,13 +19,6 @@ RETRY = "docs/state/errors.md"
 STATE = "docs/state/shared-state.md"
 TASK = "docs/features/tasks.md"
 WORKERS = "docs/processes/run-a-member.md"
-
-
-def test_the_section_on_workers_begins_with_a_program_and_its_output_and_has_no_bold_text():
-    text = (ROOT / WORKERS).read_text("utf-8")
-    section = text.partition("\n## Run several workers\n")[2].partition("\n##")[0]
-    assert re.findall(r"(?m)^```(\w+)", section) == ["python", "console"]
-    assert "**" not in text
 
 
 @pytest.mark.slow
@@ -90,7 +83,13 @@ class TestPrograms:
 
     @pytest.mark.wide
     def test_the_workers_share_a_count(self):
-        with follow(WORKERS) as reader:
+        of_members = "".join(blocks(WORKERS, "console")).partition("$ uvicorn visits:app")[0]
+        reason = "test_operator_pages.py or test_django_tutorial.py runs it"
+        not_run = {command: reason for command, _ in split_commands(of_members)} | {
+            inline(WORKERS, "rafthttp member theatre.raft:node"): "it opens an interactive shell",
+            "rafthttp reload PID": "the tests of the units run it with their process id",
+        }
+        with follow(WORKERS, not_run=not_run) as reader:
             reader.replace["HOST:PORT"] = "127.0.0.1:8100"
             reader.enter(inline(WORKERS, "rafthttp member --listen"))
             reader.enter(inline(WORKERS, "pip install"))

@@ -71,7 +71,8 @@ def test_one_daemon_runs_alone_and_three_keep_every_write_through_a_kill_of_thei
         reader.run(commands[address])
         return reader.servers[-1]
 
-    with follow(PAGE) as reader, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
+    not_run = {"gunicorn -k asgi": "it names a server in a table; test_passed_sockets.py runs it"}
+    with follow(PAGE, not_run=not_run) as reader, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
         reader.save("daemon.py", DAEMON)
         run_alone(reader)
 

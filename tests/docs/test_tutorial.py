@@ -20,8 +20,13 @@ FLASK = "docs/start/django.md"
 
 @pytest.mark.wide
 def test_a_cluster_in_five_minutes():
-    start, *steps = blocks(CLUSTER)
-    not_run = {"make run PORT=9101": "the port may be taken; the test passes a free one as PORT"}
+    codes = blocks(CLUSTER, "console")
+    first_on_hosts = codes.index(block(CLUSTER, "rafthttp secret"))
+    start, *steps = codes[:first_on_hosts]
+    not_run = {
+        command: "test_server_pages.py or test_deploy.py runs it"
+        for command, _ in split_commands("".join(codes[first_on_hosts:]))
+    } | {"make run PORT=9101": "the port may be taken; the test passes a free one as PORT"}
     with follow(CLUSTER, not_run=not_run) as reader:
         reader.directory = ROOT
         make_run(reader, start)

@@ -116,7 +116,7 @@ def read_unit(name: str, host: str) -> tuple[dict[str, str], str]:
     assert values("EnvironmentFile") == ["/etc/rafthttp/environment"]
     assert values("RuntimeDirectory") == [name]
     assert values("User") == values("StateDirectory") == ["rafthttp"]
-    file = block(PAGE, "RAFTHTTP_ADDRESS=").replace(HOSTS[0], host, 1)
+    file = block(PAGE, "RAFTHTTP_ADDRESS=https").replace(HOSTS[0], host, 1)
     variables = dict(line.split("=") for line in (*values("Environment"), *file.split()))
     return variables, values("ExecStart")[0]
 
@@ -135,7 +135,7 @@ def check_strangers_are_refused(site: Site) -> None:
 
 def test_the_unit_serves_by_a_unix_socket_and_by_tcp_and_survives_reloads(site: Site) -> None:
     terminal = site.terminal
-    *install, enable, _, probe = block(PAGE, "systemctl enable").splitlines()
+    *install, enable, _, probe = block(PAGE, "systemctl reload nginx").splitlines()
     terminal.run("\n".join(install))
     for unit in (site.directory / "etc/systemd/system").glob("*.service"):
         unit.write_text(terminal.local(unit.read_text()))

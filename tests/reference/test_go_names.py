@@ -44,7 +44,7 @@ def listed() -> list[GoName]:
 
 
 def by_the_rules(name: str) -> str:
-    """Return the name in Python that the rules at the top of the page give."""
+    """Return the name in Python that the rules of the page give."""
     kinds = {line.split()[-1]: line.split()[-2] for line in NAMES.read_text().splitlines()}
     owner, _, member = name.partition(".")
     words = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", member or owner).lower()
@@ -59,10 +59,13 @@ def by_the_rules(name: str) -> str:
     return owner
 
 
+def section(heading: str) -> str:
+    return PAGE.read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+
+
 def items(heading: str) -> Iterator[tuple[list[str], str]]:
     """Yield the Go names with which each item of a section begins, and the rest of the item."""
-    section = PAGE.read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
-    for names, rest in re.findall(rf"(?m)^- ({SPANS})(.*)", section):
+    for names, rest in re.findall(rf"(?m)^- ({SPANS})(.*)", section(heading)):
         yield names.replace("`", "").split(", "), rest
 
 
@@ -104,7 +107,7 @@ def exists(name: str) -> bool:
     """Whether a name exists: in a module that the page names, or in the one it begins with."""
     if name.startswith("rafthttp."):
         return can_be_reached(name)
-    internal = re.findall(r"`(rafthttp\.[\w.]+)`", PAGE.read_text().partition("\n## ")[0])
+    internal = re.findall(r"`(rafthttp\.[\w.]+)`", section("Names in Go and in Python"))
     packages = ("rafthttp", "rafthttp.raft", "rafthttp.http", *internal)
     return any(can_be_reached(f"{package}.{name}") for package in packages)
 

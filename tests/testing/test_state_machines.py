@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 
 import pytest
 
-from harness.pages import blocks
+from harness.pages import block
 from harness.suite.sizes import some_quick
 from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot, Log
 from rafthttp.raft import Index
@@ -213,7 +213,7 @@ def test_other_objects_than_state_machines_are_refused() -> None:
 @pytest.mark.slow
 def test_the_example_of_the_page_runs() -> None:
     """docs/embed/state-machines.md: its first program, as it stands there."""
-    program, *_ = blocks(PAGE, "python")
+    program = block(PAGE, "class Stock")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands
     names["test_stock"]()

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.pages import blocks
+from harness.pages import block
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Index, LogWrite
@@ -18,7 +18,7 @@ PAGE = "docs/embed/state-machines.md"
 
 
 def program_of_the_page() -> dict[str, Any]:
-    (program,) = blocks(PAGE, "python")
+    program = block(PAGE, "class JournalStore")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands
     return names

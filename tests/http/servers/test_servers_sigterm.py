@@ -95,9 +95,7 @@ def test_with_websocket_handshakes(
 
 def test_the_documentation_names_the_options_for_a_quick_stop() -> None:
     page = PAGE.read_text("utf-8")
-    conditions = page[
-        page.index("## Stopping a server") : page.index("uvicorn and aiohttp need no option")
-    ]
+    conditions = page.partition("\n## Stop a web server\n")[2].partition("\n## ")[0]
     for server, command in COMMANDS.items():
         for argument in command(1, "app"):
             if argument.startswith("--") and not argument.startswith(USUAL):

@@ -11,7 +11,7 @@ from harness.releases.library import PREVIOUS, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 
-PAGE = "docs/deploy/systemd.md"
+PAGE = "docs/deploy/compose.md"
 ALONE = "rafthttp member --listen 127.0.0.1:8101"
 PAIR = "127.0.0.1:8101,127.0.0.1:8102"
 READY = "URL for your settings"

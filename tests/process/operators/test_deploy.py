@@ -27,10 +27,7 @@ from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 SYSTEMD = "docs/deploy/systemd.md"
 KUBERNETES = "docs/deploy/kubernetes.md"
-MANIFESTS = "docs/deploy/kubernetes.md"
-REPAIR = "docs/deploy/kubernetes.md"
 COMPOSE = "docs/deploy/compose.md"
-DEPLOYMENT = "docs/deploy/systemd.md"
 KEY_VALUE = "docs/embed/key-value.md"
 MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
 SERVICE_MANIFEST = "deploy/kubernetes/cluster.yaml"
@@ -126,12 +123,12 @@ def test_a_web_server_with_the_settings_for_its_own_user_reads_locally(tmp_path)
     }
     with Terminal(tmp_path, places) as terminal:
         terminal.run(block(SYSTEMD, "rafthttp secret"))
-        terminal.run(block(DEPLOYMENT, "reads.conf"))
+        terminal.run(block(SYSTEMD, "reads.conf"))
         unit = (ROOT / "deploy/celery/rafthttp.service").read_text()
         unit += (tmp_path / "etc/systemd/system/rafthttp.service.d/reads.conf").read_text()
         start_unit(terminal, unit, HOSTS[0], "RAFTHTTP_MEMBERS=10.0.0.1:8101")
         terminal.ready("10.0.0.1:8101")
-        web_unit = block(DEPLOYMENT, "User=shop")
+        web_unit = block(SYSTEMD, "User=shop")
         name, source = re.search(r"LoadCredential=(.*):(.*)", web_unit).groups()
         variables = re.findall(r"Environment=(.*)", web_unit.replace(f"%d/{name}", source))
         terminal.run(f"$ env {' '.join(variables)} python reader.py 10.0.0.1:8101")
@@ -159,7 +156,9 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     labels = members["template"]["metadata"]["labels"]
     assert names["selector"] == objects["service/rafthttp"]["spec"]["selector"] == labels
     assert objects["poddisruptionbudget/rafthttp"]["spec"]["selector"]["matchLabels"] == labels
-    commands = "".join(blocks(MANIFESTS, "console"))
+    steps = blocks(KUBERNETES, "console")
+    first_without_helm = steps.index(block(KUBERNETES, "kubectl apply -f deploy/celery"))
+    commands = "".join(steps[first_without_helm:])
     image = members["template"]["spec"]["containers"][0]["image"]
     assert image in block(KUBERNETES, "docker build")
     assert set(re.findall(r"\b(?:pod|statefulset)/\S+", commands)) <= set(objects)
@@ -195,7 +194,7 @@ def test_an_upgrade_deletes_no_pod_while_another_is_down(
     with Terminal(tmp_path) as terminal:
         terminal.environment["PATH"] = f"{tmp_path}:{terminal.environment['PATH']}"
         terminal.run(
-            block(MANIFESTS, "restart.sh"), exit_code=int(not deleted or broken is not None)
+            block(KUBERNETES, "restart.sh"), exit_code=int(not deleted or broken is not None)
         )
     calls = (tmp_path / "calls").read_text().splitlines()
     pods = [f"pod/rafthttp-{number}" for number in range(3)]
@@ -258,18 +257,18 @@ class Pods:
                 self.terminal.run(f"$ {step}")
 
     def back_up_and_restore(self) -> None:
-        self.follow(block(REPAIR, "rafthttp backup"))
+        self.follow(block(KUBERNETES, "rafthttp backup"))
         for server in self.terminal.servers:
             server.stop()
         self.namespace = "second"
-        self.follow(block(MANIFESTS, "rafthttp restore"))
+        self.follow(block(KUBERNETES, "rafthttp-restore -- rafthttp restore"))
 
 
 def test_the_manifests_start_and_restore_members_without_an_application(tmp_path):
     (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
     with Terminal(tmp_path) as terminal:
         pods = Pods(terminal, MEMBER_MANIFEST)
-        pods.follow(block(MANIFESTS, "create secret"))
+        pods.follow(block(KUBERNETES, "kubectl apply -f deploy/celery"))
         terminal.run("$ export RAFTHTTP_SECRET_FILE=secret")
         terminal.run("$ celery --app tasks --broker rafthttp://10.0.0.1:8101 call tasks.tick")
         pods.back_up_and_restore()
@@ -283,7 +282,7 @@ def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: 
     with Terminal(tmp_path) as terminal:
         manifest = MEMBER_MANIFEST if application else SERVICE_MANIFEST
         pods = Pods(terminal, manifest, application=application)
-        pods.follow(block(MANIFESTS, "create secret"))
+        pods.follow(block(KUBERNETES, "kubectl apply -f deploy/celery"))
         assert write(terminal, tmp_path / "tokens", application=application) < 300
         pods.back_up_and_restore()
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from rafthttp.cli import COMMANDS, parser_of
+from tools import commands_page
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("rafthttp", "harness", "bench", "fuzz")
@@ -179,10 +179,7 @@ def test_every_page_that_the_code_names_exists() -> None:
 
 @pytest.mark.slow
 @pytest.mark.varying
-def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> None:
-    page = text_of(ROOT / "docs" / "reference" / "commands.md")
-    option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
-    documented = set(option.findall(page))
-    helps = [parser_of(name).format_help() for name in ("", *COMMANDS)]
-    existing = {flag for text in helps for flag in re.findall(r"(?m)^  (?:-h, )?(--[\w-]+)", text)}
-    assert documented == existing
+def test_the_page_of_commands_is_what_their_help_says() -> None:
+    assert text_of(commands_page.PAGE) == commands_page.render_page(), (
+        "run `python -m tools.commands_page`"
+    )

@@ -61,20 +61,13 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(
-    ("code", "address"),
-    [
-        (block("docs/reference/commands.md", "rafthttp serve"), "127.0.0.1:8101"),
-        (block("docs/deploy/systemd.md", "--advertise"), "127.0.0.1:8100"),
-    ],
-    ids=["plain", "behind a proxy"],
-)
-def test_a_first_node_serves_and_waits_for_the_others(code, address, tmp_path):
+def test_a_first_node_behind_a_proxy_serves_and_waits_for_the_others(tmp_path):
+    code = block("docs/deploy/systemd.md", "--advertise")
+
     def wait_for_node():
-        terminal.ready(address, path="/healthz")
+        terminal.ready("127.0.0.1:8100", path="/healthz")
         terminal.servers[0].wait_for("waiting to form or join")
-        if "URL for" in code:
-            terminal.servers[0].wait_for("URL for")
+        terminal.servers[0].wait_for("URL for")
 
     with Terminal(tmp_path, {":80,": ":8000,", ":80 ": ":8000 "}) as terminal:
         terminal.run("$ rafthttp secret secret")

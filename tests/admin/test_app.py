@@ -79,7 +79,7 @@ async def test_a_node_that_does_not_run_says_so() -> None:
 
 async def test_the_applications_registry_has_the_metrics_on_any_thread() -> None:
     node = Node(EmptyFSM())
-    await run_python(block("docs/deploy/systemd.md", "REGISTRY"), node=node)
+    await run_python(block("docs/operate/metrics.md", "REGISTRY"), node=node)
     value = REGISTRY.get_sample_value
     try:
         async with node:

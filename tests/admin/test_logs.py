@@ -31,7 +31,7 @@ def test_a_log_record_is_one_line_and_its_traceback_is_indented() -> None:
 
 
 async def test_an_application_logs_json(capsys: pytest.CaptureFixture[str]) -> None:
-    page = await run_python(block("docs/operate/monitor.md", "LogFormatter"))
+    page = await run_python(block("docs/operate/metrics.md", "LogFormatter"))
     try:
         async with Node(EmptyFSM()) as node:
             await node.apply(b"x")

@@ -86,9 +86,9 @@ async def test_a_numbered_request_is_applied_once() -> None:
 
 
 NODES = {
-    "joining": block(JOINING, "Node("),
+    "joining": block(JOINING, "members="),
     "sessions": block("docs/state/errors.md", "SessionFSM("),
-    "autopilot": block("docs/operate/members.md", "Node("),
+    "autopilot": block(JOINING, "AutopilotConfig("),
     "go": block("docs/embed/go.md", "Node("),
     "tls": block("docs/deploy/tls.md", "Node("),
 }

@@ -33,7 +33,7 @@ with node:
 @pytest.mark.slow
 def test_a_scrape_has_the_sum_of_the_workers_and_the_node_once(tmp_path):
     program = tmp_path / "shop.py"
-    program.write_text(block("docs/deploy/systemd.md", "MultiProcessCollector") + SITE)
+    program.write_text(block("docs/operate/metrics.md", "MultiProcessCollector") + SITE)
     environment = {**os.environ, "PROMETHEUS_MULTIPROC_DIR": str(tmp_path)}
     lines = Program.check_output(
         [sys.executable, program], env=environment, text=True, timeout=TIMEOUT_SECONDS

@@ -13,20 +13,20 @@ from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 
 def read_guide(name):
-    return (ROOT / f"docs/how-to/operating/{name}.md").read_text("utf-8")
+    return (ROOT / f"docs/{name}.md").read_text("utf-8")
 
 
 @pytest.mark.parametrize(
     ("guide", "text"),
     [
-        ("production", f"The default is only {STOP_SECONDS:g} seconds"),
-        ("production", f"Allow {_END_SECONDS:g} seconds more"),
-        ("production", f"new tasks once {queues.SIZE_BYTES_DEFAULT >> 20} MiB"),
-        ("production", f"each has {cache.SIZE_BYTES_DEFAULT >> 20} MiB"),
-        ("production", f"timeouts of {_TIMEOUT_SECONDS:g} seconds"),
-        ("deploy-a-migration", f"is {_TIMEOUT_SECONDS:g} seconds by default"),
-        ("queues", f"{queues.SIZE_BYTES_DEFAULT >> 20} MiB by default"),
-        ("troubleshoot", f"only {STOP_SECONDS:g} seconds by default"),
+        ("deploy/checklist", f"The default is only {STOP_SECONDS:g} seconds"),
+        ("deploy/checklist", f"Allow {_END_SECONDS:g} seconds more"),
+        ("deploy/checklist", f"new tasks once {queues.SIZE_BYTES_DEFAULT >> 20} MiB"),
+        ("deploy/checklist", f"each has {cache.SIZE_BYTES_DEFAULT >> 20} MiB"),
+        ("deploy/checklist", f"timeouts of {_TIMEOUT_SECONDS:g} seconds"),
+        ("changes/deploy-a-change", f"is {_TIMEOUT_SECONDS:g} seconds by default"),
+        ("features/tasks", f"{queues.SIZE_BYTES_DEFAULT >> 20} MiB by default"),
+        ("operate/troubleshoot", f"only {STOP_SECONDS:g} seconds by default"),
     ],
 )
 def test_a_guide_has_the_default_of_the_code(guide, text):
@@ -36,11 +36,16 @@ def test_a_guide_has_the_default_of_the_code(guide, text):
 @pytest.mark.parametrize(
     ("guide", "text", "file", "setting"),
     [
-        ("production", "Celery {} seconds", "celery/celery-worker.service", "TimeoutStopSec="),
-        ("production", "allow it {} seconds", "systemd/application.conf", "TimeoutStopSec="),
-        ("back-up", "the newest {}.", "backup/rafthttp-backup.service", "BACKUP_KEEP="),
-        ("back-up", "the newest {}.", "celery/compose.backup.yaml", "BACKUP_KEEP:-"),
-        ("back-up", "{}:00 UTC", "backup/rafthttp-backup.timer", "OnCalendar="),
+        (
+            "deploy/checklist",
+            "Celery {} seconds",
+            "celery/celery-worker.service",
+            "TimeoutStopSec=",
+        ),
+        ("deploy/checklist", "allow it {} seconds", "systemd/application.conf", "TimeoutStopSec="),
+        ("operate/backups", "the newest {}.", "backup/rafthttp-backup.service", "BACKUP_KEEP="),
+        ("operate/backups", "the newest {}.", "celery/compose.backup.yaml", "BACKUP_KEEP:-"),
+        ("operate/backups", "{}:00 UTC", "backup/rafthttp-backup.timer", "OnCalendar="),
     ],
 )
 def test_a_guide_has_the_setting_of_the_deployed_file(guide, text, file, setting):
@@ -52,4 +57,4 @@ def test_the_checklist_has_the_first_two_sizes_of_the_reference():
     limits = (ROOT / "docs/reference/limits.md").read_text("utf-8")
     sizes = r"\| \d+ GiB \| \d+ GiB \|"
     celery, with_cache, _ = re.findall(sizes, limits)
-    assert re.findall(sizes, read_guide("production")) == [celery, with_cache]
+    assert re.findall(sizes, read_guide("deploy/checklist")) == [celery, with_cache]

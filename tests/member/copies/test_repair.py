@@ -387,7 +387,7 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
 
         source = nodes.running[(number + 1) % 3]
         secret = str(canary._runner.settings.secret_file)
-        typed, shown = block("docs/operate/repair.md", "$ rafthttp").splitlines()
+        typed, shown = block("docs/operate/repair.md", "rafthttp repair").splitlines()
         words = {"http://10.0.0.3:8000": canary.address, "n1": source.id, "secret": secret}
         assert not await asyncio.to_thread(run, [words.get(one, one) for one in typed.split()[2:]])
         printed = capsys.readouterr().out.strip()

@@ -43,7 +43,8 @@ TLS_METRICS = "raft_tls_"
 def rows(page: str) -> list[list[str]]:
     """Return the cells of the rows of a page's tables that begin with code."""
     text = (ROOT / page).read_text()
-    text = re.sub(r"(?m)^\| the error says \|.*\n(\|.*\n)+", "", text)  # these are no log lines
+    # These tables have errors, and lines about a `StateMachine`, which this service lacks.
+    text = re.sub(r"(?m)^\| the (error says|line has) \|.*\n(\|.*\n)+", "", text)
     lines = [line for line in text.splitlines() if line.startswith("| `")]
     return [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in lines]
 
@@ -290,7 +291,7 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
     finally:
         print(logs := servers.logs())
     lines: list[dict[str, Any]] = [json.loads(one) for one in re.findall(r"(?m)^\{.*\}$", logs)]
-    documented = [row for row in rows(REFERENCE) if not row[0].startswith("raft_")]
+    documented = [row for row in rows(REFERENCE) if row[1] in ("INFO", "WARNING", "ERROR")]
     elsewhere = (*DAMAGE_EVENTS, SECOND_CLUSTER, DEAD_LETTERS)
     documented = [row for row in documented if row[0] not in elsewhere]
     named = {line["event"] for line in lines if not re.search(r"\.|^asyncio$", line["event"])}

@@ -13,13 +13,11 @@ from harness.pages import Terminal, block
 from harness.raft.byte_search import files_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-AUTOPILOT = "docs/operate/members.md"
 BACKUP = "docs/operate/backups.md"
-DEPLOYMENT = "docs/deploy/systemd.md"
+ERASE = "docs/operate/erase.md"
 MEMBER = "docs/processes/run-a-member.md"
 MONITOR = "docs/operate/monitor.md"
 RECOVER = "docs/operate/repair.md"
-REPAIRS = "docs/operate/repair.md"
 RESTART = "docs/upgrade.md"
 SERVERS = "docs/operate/members.md"
 TLS = "docs/deploy/tls.md"
@@ -112,7 +110,7 @@ def test_the_data_of_a_finished_task_is_erased(hosts):
     worker.stop()
     assert files_with(first.home / ".local", b"ada@")
     first.run(block(MONITOR, "export"))
-    first.run(block(BACKUP, "--erase"))
+    first.run(block(ERASE, "--erase"))
     assert not files_with(first.home / ".local", b"ada@")
 
 
@@ -152,13 +150,13 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     first.start(block(SERVERS, "$ mv"))
     first.member.wait_for(first.terminal.local("`rafthttp remove 127.0.0.1:8100`"))
     first.send_task(4)
-    first.run(block(REPAIRS, "rafthttp remove 127."))
+    first.run(block(SERVERS, "rafthttp remove 127."))
     first.wait_for_three_voters()
 
     first.member.stop()
     first.start(block(RESTART, "until"))
     second.member.stop()
-    second.start(block(AUTOPILOT, "$ rafthttp member").replace("10.0.0.1", second.address))
+    second.start(block(SERVERS, "--min-quorum").replace("10.0.0.1", second.address))
     first.wait_for_three_voters()
     first.run(block(SERVERS, "rafthttp leave"))
     first.send_task(5)
@@ -212,16 +210,16 @@ def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_o
         assert re.search(r"celery/celery +3 ", terminal.servers[0].output())
     for host in members:
         host.member.stop()
-        host.run(block(REPAIRS, "$ mv"))
-    first.run(block(REPAIRS, "--members"))
+        host.run(block(BACKUP, "$ mv ~"))
+    first.run(block(BACKUP, "--members"))
     for host in members:
         host.start()
     first.wait_for_three_voters()
 
-    first.run(block(DEPLOYMENT, "rafthttp leave"))
+    first.run(block(SERVERS, "leave --url rafthttp://10.0.0.3"))
     for host in members:
         host.member.stop()
-    first.start(block(DEPLOYMENT, "unset"))
+    first.start(block(SERVERS, "unset"))
     worker = first.start_worker()
     first.assert_sums([1, 2, 3])
     worker.stop()  # before its member

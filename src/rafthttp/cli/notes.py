@@ -40,10 +40,11 @@ The command returns once each member has a snapshot with the last command. You
 can repeat it safely, which completes missing snapshots. A member that was
 away, or is new, takes its snapshot by itself.
 
-With `--drain`, no `@node.task` or job begins from now until the pause ends.
-The pause begins once the running ones have ended, or after `--drain-timeout`.
-A line on stderr names those that the command waits for. During a plain pause,
-a run that waits for a command cannot end, so resume before you drain.
+With `--drain`, no task or job begins from now until the pause ends. The pause
+begins once the running ones have ended, or after `--drain-timeout`. A line on
+stderr names those that the command waits for. The tasks of Celery and Django
+are not drained. During a plain pause, a run that waits for a command cannot
+end, so resume before you drain.
 
 The exit code says what to do next:
 
@@ -108,9 +109,9 @@ not, even after Ctrl-C, and exits with 1 unless all are done.
   The other is null."""
 
 _RECOVER: Final = """\
-It works for a member without an application and, with the extra `server`, for
-the key-value service. For your own state machine, call `recover_cluster` from
-Python."""
+It works for a member without an application, and for the key-value service if
+its packages are installed. For your own state machine, call `recover_cluster`
+from Python."""
 
 _INSPECT: Final = """\
 It checks all checksums. Run it as the owner of the directory. It refuses

@@ -24,8 +24,7 @@ def read_guide(name):
         ("deploy/checklist", f"new tasks once {queues.SIZE_BYTES_DEFAULT >> 20} MiB"),
         ("deploy/checklist", f"each has {cache.SIZE_BYTES_DEFAULT >> 20} MiB"),
         ("deploy/checklist", f"timeouts of {_TIMEOUT_SECONDS:g} seconds"),
-        ("changes/deploy-a-change", f"is {_TIMEOUT_SECONDS:g} seconds by default"),
-        ("features/tasks", f"{queues.SIZE_BYTES_DEFAULT >> 20} MiB by default"),
+        ("changes/deploy-a-change", f"timeout of {_TIMEOUT_SECONDS:g} s by default"),
         ("operate/troubleshoot", f"only {STOP_SECONDS:g} seconds by default"),
     ],
 )

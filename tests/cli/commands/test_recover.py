@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from harness.pages import blocks
+from harness.pages import block
 from harness.processes.program import Program
 from harness.raft.kv_entries import ACTIVATION, activated, put_entry
 from harness.servers.processes import command
@@ -291,7 +291,7 @@ def test_a_recovery_that_is_killed_can_be_repeated(
 def test_the_program_in_the_documentation_runs(
     data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (program,) = blocks("docs/operate/repair.md", "python")
+    program = block("docs/operate/repair.md", "recover_cluster(")
     peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     monkeypatch.chdir(tmp_path)
     exec(program, {"Seats": KeyValues})

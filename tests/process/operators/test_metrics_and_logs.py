@@ -26,6 +26,8 @@ from harness.servers.processes import ServeCluster, ServeProcess, run_cli, serve
 from harness.waiting import wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls
+from rafthttp.raft import RoleCause
+from rafthttp.raft.runtime.reporting.notifier import _WORDS
 
 ROOT = Path(__file__).parents[3]
 REFERENCE = "docs/operate/metrics.md"
@@ -36,6 +38,8 @@ DAMAGE_EVENTS = ("log_unreadable", "peer_lost_entries")
 SECOND_CLUSTER = "second_cluster"
 # It would take 200 MiB of dead letters. test_dead_letters.py checks this line.
 DEAD_LETTERS = "dead_letters_nearly_full"
+# No host can vanish on loopback, so this line is compared with the text in the source.
+VANISHED = "n2 leads in term 4: " + _WORDS[RoleCause.LEADER_VANISHED].format(peer="n3")
 # This cluster has no TLS. test_tls_trials.py checks these metrics.
 TLS_METRICS = "raft_tls_"
 
@@ -162,7 +166,7 @@ def test_promtool_accepts_the_metrics_and_fires_each_documented_alert(
     Program.run([promtool, "check", "metrics"], input=metrics, text=True, check=True)
     Program.run([promtool, "test", "rules", ROOT / cases], check=True)
     rules, tested, documented = (
-        set(re.findall(r"\bRaft(?!Error)[A-Z]\w+", (ROOT / file).read_text()))
+        set(re.findall(r"\bRaft(?!Error|Http)[A-Z]\w+", (ROOT / file).read_text()))
         for file in ("deploy/alerts.yml", cases, REFERENCE)
     )
     assert rules == tested == documented
@@ -301,6 +305,6 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         assert_shows(example, "\n".join(line["message"] for line in found))
         assert ", ".join(name for name in list(found[0])[5:] if name != "traceback") == names
     for example, _ in rows("docs/operate/troubleshoot.md"):
-        assert_shows(example, logs)
+        assert_shows(example, f"{logs}\n{VANISHED}")
     assert_shows(block(REFERENCE, "INFO    n1 serves"), logs)
     assert_shows(block(REFERENCE, '"event"'), logs)

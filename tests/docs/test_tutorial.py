@@ -92,7 +92,8 @@ def test_fastapi_from_a_new_environment_to_three_hosts():
 def test_flask_from_an_empty_directory_to_three_hosts():
     install, start, sell, go_on = blocks(FLASK, "console")[-4:]
     program = block(FLASK, "Flask(__name__)")
-    of_flask = {command for command, _ in split_commands(install + start + sell + go_on)}
+    steps = install + start + sell + go_on + block(APPLICATION, "rafthttp member")
+    of_flask = {command for command, _ in split_commands(steps)}
     of_django = set(commands(FLASK)) - of_flask - {inline(FLASK, "gunicorn ")}
     with follow(FLASK, not_run=dict.fromkeys(of_django, "test_django_tutorial.py")) as reader:
         reader.clone("~/raft-http")

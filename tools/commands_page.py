@@ -21,9 +21,9 @@ _SHARED_BY_MIN: Final = 10
 """An option that this many commands describe in the same words is listed only once."""
 
 _INTRODUCTION: Final = """\
-<!-- `python -m tools.commands_page` writes this page from the help of the commands. -->
-
 # Commands
+
+<!-- `python -m tools.commands_page` writes this page from the help of the commands. -->
 
 With `rafthttp` you run members, check a cluster's health, manage its queues, cache and locks, and
 make backups. This page has the same texts as `rafthttp help COMMAND`, with each default in
@@ -31,7 +31,7 @@ parentheses. `rafthttp version` prints the version.
 
 Durations, sizes and lists can be written in [several forms](settings.md#forms-of-values).
 `serve`, `cluster`, `kv` and `migrate` need [the extra `server`](../start/install.md#choose-extras),
-and on Windows [some commands need WSL](../start/install.md#what-works-on-which-system).
+and on Windows [some commands need WSL](../start/install.md#on-windows).
 
 The name of a key, namespace, lock, queue, job or member may begin with a hyphen. If a command takes
 it for an option, write the options first, then `--`, then the names. Lists show an unprintable

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 import threading
 from collections.abc import Generator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+import trustme
 
 from rafthttp.raft.transport import connector as module
 from rafthttp.raft.transport.connector import Connector
@@ -330,3 +332,30 @@ async def test_the_addresses_of_a_name_are_forgotten_once_it_is_unknown(names, m
         with pytest.raises(OSError, match="unknown"):
             await reaching
         assert dials.begun == []
+
+
+async def test_a_dial_that_is_cancelled_right_after_its_tls_handshake_waits_for_no_peer():
+    authority = trustme.CA()
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(server_context)
+    client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.configure_trust(client_context)
+    is_lost = asyncio.Event()
+
+    class Cancelling(asyncio.Protocol):
+        def connection_made(self, transport):
+            dial.cancel()
+
+        def connection_lost(self, error):
+            is_lost.set()
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        host, port = listening.getsockname()
+        dial = asyncio.create_task(
+            module.open_connection(Cancelling, host, port, ssl=client_context)
+        )
+        accepted, _ = await asyncio.to_thread(listening.accept)
+        with await asyncio.to_thread(server_context.wrap_socket, accepted, server_side=True):
+            # This peer never reads, so it never answers a `close_notify`.
+            await asyncio.wait_for(is_lost.wait(), 10)
+    assert dial.cancelled()

@@ -28,6 +28,7 @@ from typing import Any, Final, TypeVar
 
 from rafthttp.interpreter.forks import keep_from_children
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.transport.tls_handshake import shut_down
 
 _P = TypeVar("_P", bound=asyncio.Protocol)
 
@@ -193,7 +194,13 @@ async def open_connection(
     except BaseException:
         sock.close()
         raise
-    return await loop.create_connection(factory, sock=sock, **options)
+    try:
+        return await loop.create_connection(factory, sock=sock, **options)
+    except asyncio.CancelledError:
+        # After a complete TLS handshake, asyncio closes in good order, and waits for the peer's
+        # answer. The loop may end before that, and would leave the socket open.
+        shut_down(sock)
+        raise
 
 
 @lru_cache(maxsize=NAMES_MAX)

@@ -46,7 +46,8 @@ def test_every_code_block_is_taken_by_a_test() -> None:
 
 def test_a_reader_follows_every_page_for_new_users_that_has_a_shell_command() -> None:
     """`follow` then fails for each command of its page that the reader has not typed."""
-    followed = set()
+    # A reader has raft-http already, so `test_install_page.py` types the commands that install it.
+    followed = {"docs/start/install.md"}
     for path in (ROOT / "tests").rglob("*.py"):
         source = path.read_text("utf-8")
         for name in re.findall(r"(?m)^ +with follow\((\w+)", source):

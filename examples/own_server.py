@@ -1,8 +1,8 @@
 """A member made of the parts of `Node`, in an application's own server, behind its own rule.
 
-    TOKEN=… python examples/own_server.py NAME HOST:PORT DATA_DIR [MEMBER …]
+    TOKEN=… python examples/own_server.py NAME HOST:PORT DATA_DIR [bootstrap | MEMBER …]
 
-Without a MEMBER to join through, it begins a new cluster. SIGTERM stops it, and SIGUSR1 leaves.
+It begins a new cluster, or joins through a MEMBER. SIGTERM stops it, and SIGUSR1 leaves.
 """
 
 import asyncio
@@ -51,13 +51,16 @@ async def main(name: str, address: str, data_dir: str, *members: str) -> None:
     layer = http.Layer("/raft", address, handler, http.dial_tcp(), headers=credentials)
     own = Server(ServerID(name), layer.address)
     store = SqliteStore.open(data_dir, own.id)
-    is_new = not has_existing_state(store, None)
+    bootstraps = members == ("bootstrap",)
+    if bootstraps and has_existing_state(store, None):
+        # If the word stayed in a command line, it would begin a second cluster after a lost disk.
+        sys.exit(f"{name} has data: leave out `bootstrap`")
     raft = await Raft.start(Config(own.id), Printer(), store, None, NetworkTransport(layer))
     changes = asyncio.create_task(http.handle_change_requests(raft, handler.requests()))
     try:
-        if is_new and not members:
+        if bootstraps:
             await raft.bootstrap_cluster(Configuration((own,)))
-        elif own not in raft.get_configuration().configuration.voters:
+        elif members and own not in raft.get_configuration().configuration.voters:
             await layer.join(own.id, members, timeout=30)
         while not signals:
             with suppress(RaftError):  # only the leader takes commands

@@ -62,6 +62,8 @@ def test_members_join_replicate_leave_and_stop(tmp_path):
         again = terminal.start(commands[1])
         wait_until(lambda: len(applied(again)) > len(applied(n2)), "it goes on from its log")
         again.stop()
+        founder = terminal.start(commands[0])
+        wait_until(lambda: "leave out `bootstrap`" in founder.log.read_text(), "it is refused")
         for server in (n1, n2, n3, again):
             assert server.returncode == 0, server.log.read_text()
             assert "Traceback" not in server.log.read_text()

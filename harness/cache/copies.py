@@ -7,6 +7,7 @@ from rafthttp import Log
 from rafthttp.cache import Cache
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.state import CacheState
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.requests import split_index
 from rafthttp.raft.types import LogType
 
@@ -59,7 +60,7 @@ class Copies:
 
     def trim(self):
         """Move the clock, and remove what is due."""
-        self._call(CacheState.trim_cache, self.now_ns)
+        self._call(ClusterState.trim_cache, self.now_ns)
 
     def mark_reads(self, keys):
         """Report reads, given the keys of each namespace."""

@@ -10,7 +10,7 @@ from harness.server_simulator.site import Plan
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.queues.allowances import Allowances
 from rafthttp.features.queues.records import Message, Queue
-from rafthttp.features.queues.replies import Replies
+from rafthttp.features.queues.reply_eviction import ReplyEviction
 from rafthttp.features.queues.revocations import Revocations
 from rafthttp.features.queues.state import QueueState
 from rafthttp.member.copies import disputes
@@ -77,8 +77,8 @@ def revoked_messages_need_a_free_prefetch(patch: Patch) -> None:
 
 
 def replies_are_never_dropped(patch: Patch) -> None:
-    """Replies grow beyond their room."""
-    patch.set(Replies, "_drop_excess_replies", lambda *_: None)
+    """Replies grow beyond their allowance."""
+    patch.set(ReplyEviction, "_drop_excess_replies", lambda *_: None)
 
 
 def batches_count_what_they_leave_out(patch: Patch) -> None:

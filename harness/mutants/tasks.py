@@ -9,11 +9,11 @@ from harness.mutants.mutant import ExpectedSite, Patch
 from harness.server_simulator.site import Plan
 from rafthttp.features.jobs import task_settings
 from rafthttp.features.jobs.jobs import Jobs
-from rafthttp.features.queues import endings, records, refusals, suspects
+from rafthttp.features.queues import records, refusals, settlements, suspects
 from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.dead_letters import DeadLetters
-from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.operations import Change, Put, Update
+from rafthttp.features.queues.settlements import Settler
 from rafthttp.features.queues.state import QueueState
 from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.state.sessions.attempts import Effect
@@ -44,7 +44,7 @@ def timeouts_release_their_message(patch: Patch) -> None:
 
 def timeouts_do_not_count(patch: Patch) -> None:
     """A task that always times out never uses up its attempts."""
-    patch.set(endings, "_FAILED_ATTEMPTS", endings._FAILED_ATTEMPTS - {"timeout"})
+    patch.set(settlements, "_FAILED_ATTEMPTS", settlements._FAILED_ATTEMPTS - {"timeout"})
 
 
 def dead_letters_are_not_reported(patch: Patch) -> None:

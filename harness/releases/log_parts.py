@@ -73,7 +73,7 @@ def list_parts() -> dict[str, Part]:
         for kind in list_changes(module):
             _add_operation(parts, feature, kind)
     for name, method in ClusterState._define().commands().items():
-        command = _find_first_definition(method.function.__name__)
+        command = getattr(ClusterState, method.function.__name__)
         parts[name] = Part(command)
         for argument, hint in get_type_hints(method.function).items():
             if argument != "return":
@@ -136,12 +136,6 @@ def _find_declarer(field: str) -> type:
     """Return the state of the feature that brings a field into `ClusterState`."""
     states = [base for base in reversed(ClusterState.__mro__) if issubclass(base, FeatureState)]
     return next(state for state in states if field in _list_fields(state))
-
-
-def _find_first_definition(command: str) -> Any:
-    """Return a command as the class that introduces it has it. An override needs no version."""
-    bases = reversed(ClusterState.__mro__)
-    return next(vars(base)[command] for base in bases if command in vars(base))
 
 
 def read_record() -> dict[int, list[str]]:

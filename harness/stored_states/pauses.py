@@ -5,7 +5,7 @@ from __future__ import annotations
 from harness.stored_states.requirements import require
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
-from rafthttp.features.queues.dispatch import _DELIVERY_BITS
+from rafthttp.features.queues.store import _DELIVERY_BITS
 
 
 def check_pauses(state: ClusterState) -> None:

@@ -41,12 +41,12 @@ def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
 
 @pytest.mark.wide
 def test_a_release_that_hands_over_at_once_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    def remove_instead(state: ClusterState, fence: int) -> bool:
-        state._remove(fence)
-        return False
+    def remove_instead(state: ClusterState, _name: str, fence: int) -> bool:
+        state._remove_claim(fence)
+        return True
 
     run_until_seen(simulate_locks, ["revoked"])
-    monkeypatch.setattr(ClusterState, "_is_revocable", remove_instead)
+    monkeypatch.setattr(ClusterState, "is_consumer_lease", remove_instead)
     assert first_failure(simulate_locks, "InvariantError: .*two holders")
 
 

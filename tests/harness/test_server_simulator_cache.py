@@ -63,7 +63,7 @@ def forget_the_index_of_a_write(patch):
 
 
 def remove_no_expired_key(patch):
-    patch.setattr(CacheState, "has_removal", lambda *_: False)
+    patch.setattr(CacheState, "_needs_trim", lambda *_: False)
 
 
 def count_evictions_outside_the_state(patch):

@@ -9,7 +9,7 @@ from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.queues import simulate_queues
 from rafthttp.features.queues import consumer, suspects
 from rafthttp.features.queues.dispatch import Dispatcher
-from rafthttp.features.queues.endings import Settler
+from rafthttp.features.queues.settlements import Settler
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.subscription import _SubscriberInbox
 

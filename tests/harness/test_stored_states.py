@@ -27,8 +27,8 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks import state as locks_state
 from rafthttp.features.locks.state import Locks
 from rafthttp.features.queues import calls, records, revocations
-from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.records import Queue
+from rafthttp.features.queues.store import QueueStore
 
 DEAD, HELD, KEYED, EXPIRING, DELAYED, REVOKED, REPLY = 1, 2, 3, 4, 5, 6, 7
 
@@ -271,6 +271,6 @@ def test_a_simulation_finds_an_account_that_no_client_sees(monkeypatch):
         queue.size_bytes += growth
         state.queued_bytes += 2 * growth
 
-    monkeypatch.setattr(Dispatcher, "_add_queued_bytes", count_twice)
+    monkeypatch.setattr(QueueStore, "_add_queued_bytes", count_twice)
     with pytest.raises(InvariantError, match=r"^totals: .* at log index \d+"):
         simulate_queues(0, "right", ())

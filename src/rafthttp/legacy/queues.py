@@ -131,7 +131,7 @@ def _upgrade_revoked(state: QueueState) -> None:
 
 
 def _upgrade_replies(state: QueueState) -> None:
-    """Move the replies among all stored messages to their own room. None is dropped."""
+    """Move the replies among all stored messages to their own allowance. None is dropped."""
     for messages in state._list_message_maps():
         for message in messages.values():
             if message.is_reply:

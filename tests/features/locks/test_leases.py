@@ -342,7 +342,7 @@ class AnyRenewal(Locks):
     @command
     def expire(self, fence: int, renewed: int) -> bool:
         if fence in self.claims:
-            self._remove(fence)
+            self._remove_claim(fence)
             return True
         return False
 

@@ -20,8 +20,8 @@ from rafthttp import (
     query,
 )
 from rafthttp.features.queues.arguments import build_cancel_call
-from rafthttp.features.queues.dispatch import HEAP_SLACK
 from rafthttp.features.queues.records import BUSY_QUEUES_SINCE
+from rafthttp.features.queues.store import HEAP_SLACK
 from rafthttp.testing import enqueued
 
 QUEUE = "task/remind"

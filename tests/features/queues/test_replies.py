@@ -1,4 +1,4 @@
-"""Replies go once their queue has been unused for a time, or beyond their own room."""
+"""Replies go once their queue has been unused for a time, or beyond their own allowance."""
 
 import random
 from io import BytesIO
@@ -8,7 +8,7 @@ import pytest
 
 from harness.queues.queue_copy import QueueCopy
 from harness.stored_states import check_queues
-from rafthttp.features.queues import calls, fullest, records, replies
+from rafthttp.features.queues import calls, fullest, records, reply_eviction
 from rafthttp.raft.errors import QueueFullError
 
 
@@ -164,7 +164,7 @@ def test_a_consumer_that_holds_many_replies_costs_other_queues_none(copy):
 @pytest.mark.varying
 @pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
 def test_the_activation_drops_no_reply_and_an_excess_goes_in_steps(version, monkeypatch):
-    monkeypatch.setattr(replies, "REMOVALS_MAX", 3)
+    monkeypatch.setattr(reply_eviction, "REMOVALS_MAX", 3)
     copy = QueueCopy(version=version)
     copy.start("caller", 1, ["held"])
     fill(copy, ["held", *"qqqqqq"])
@@ -223,7 +223,7 @@ def test_a_reply_to_a_full_room_does_not_look_at_every_queue(copy):
 @pytest.mark.parametrize("seed", range(2))
 def test_a_copy_drops_the_same_replies_after_a_snapshot(seed, monkeypatch):
     monkeypatch.setattr(fullest, "HEAP_SLACK", 2)
-    monkeypatch.setattr(replies, "_DROPS_PER_COPY", 3)
+    monkeypatch.setattr(reply_eviction, "_DROPS_PER_COPY", 3)
     rng = random.Random(seed)
     steady = QueueCopy()
     restored = QueueCopy()

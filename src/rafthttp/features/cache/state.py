@@ -29,7 +29,7 @@ from rafthttp.features.cache.records import (
 from rafthttp.features.requests import with_index
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
-from rafthttp.state.expiring import REMOVALS_MAX, Expiring, Removal
+from rafthttp.state.expiring import REMOVALS_MAX, Expiring
 from rafthttp.state.machine import command
 from rafthttp.state.since import since
 
@@ -60,7 +60,7 @@ class Watcher(Protocol):
 class CacheState(Expiring, FeatureState):
     """The keys of the cache."""
 
-    quiet_commands = ("change_cache", "trim_cache", "rewind_cache", "mark_cache_reads")
+    quiet_commands = ("change_cache", "rewind_cache", "mark_cache_reads")
 
     namespaces: dict[str, Namespace]
     """By their names. An empty one stays, with its limit, until there are too many."""
@@ -99,7 +99,7 @@ class CacheState(Expiring, FeatureState):
 
     def _on_eviction(self, names: dict[int, str], space: Namespace, key: str) -> None:
         if not names:  # a namespace does not know its name
-            names.update({id(one): name for name, one in self.namespaces.items()})
+            names.update({id(other): name for name, other in self.namespaces.items()})
         self._report_evictions(names.get(id(space), ""), (key,))
 
     @since(LOCAL_READS_SINCE)
@@ -145,9 +145,7 @@ class CacheState(Expiring, FeatureState):
         """Ask all members for their time of day, and give that of one host."""
         self.clock_poll, self.clocks = self.entry.index, {host: time_ns}
 
-    @since(BY_SIZE_SINCE)
-    @command
-    def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
+    def _count_clock_report(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
         """Move the clock to a time that two hosts have reached, or one if that `is_enough`."""
         if self.clock_poll:
             self.clocks[host] = time_ns
@@ -191,7 +189,7 @@ class CacheState(Expiring, FeatureState):
             answer = operations.encode_result(result)
             if isinstance(change, operations.Announce):
                 for topic, body in change.broadcasts():
-                    self._broadcast(topic, body)
+                    self.broadcast(topic, body)
             if is_by_size:
                 space.written_ns = now_ns
             if space.pool and space.policy and space.records:
@@ -265,10 +263,6 @@ class CacheState(Expiring, FeatureState):
         spaces = self.namespaces.values()
         return [other for other in spaces if other.pool == space.pool and other.records]
 
-    def _broadcast(self, topic: str, body: bytes) -> None:
-        """Publish in this entry. `QueueState` does."""
-        raise NotImplementedError
-
     def _count(self, space: Namespace, growth: int) -> None:
         if not space.pool or not growth:
             return
@@ -289,9 +283,7 @@ class CacheState(Expiring, FeatureState):
         written = operations.keys_of(change)
         self._count(space, -pools.make_room(spaces, space, written, growth, fair_growth, now_ns))
 
-    @since(CACHE_SINCE)
-    @command
-    def trim_cache(self, least_ns: int) -> None:
+    def _trim_namespaces(self, least_ns: int) -> None:
         """Remove some keys that have expired, or that exceed a lowered limit."""
         now_ns, left = self.advance_clock(least_ns), REMOVALS_MAX
         for space in self.namespaces.values():
@@ -310,17 +302,14 @@ class CacheState(Expiring, FeatureState):
             self._count(space, space.size_bytes - size_bytes)
         self.clock_ns = self.entry._time_ns
 
-    def has_removal(self, now_ns: int) -> bool:
-        """Return whether `trim_cache` would remove a key (`Expiring.has_removal`)."""
+    def _needs_trim(self, now_ns: int) -> bool:
+        """Return whether `_trim_namespaces` would remove a key at a time."""
         return any(space.needs_trim(now_ns) for space in self.namespaces.values())
-
-    def removal(self, least_ns: int, size_bytes_max: int = 0) -> Removal:
-        """Return the call of `trim_cache`, which names no keys (`Expiring.removal`)."""
-        return CacheState.trim_cache, (least_ns,)
 
     def _add(self, name: str, space: Namespace) -> None:
         if len(self.namespaces) >= NAMESPACES_MAX:
-            empty = next((one for one, other in self.namespaces.items() if not other.records), None)
+            empty_names = (known for known, other in self.namespaces.items() if not other.records)
+            empty = next(empty_names, None)
             if empty is None and self.entry.version >= BY_SIZE_SINCE:
                 empty = self._clear_earliest_prefix(space)
             if empty is None:
@@ -335,7 +324,7 @@ class CacheState(Expiring, FeatureState):
         """Empty the namespace of a `KEY_PREFIX` that was written longest ago, and name it."""
         spaces = self.namespaces
         names = filter(pools.pool_of, spaces)
-        name = min(names, key=lambda one: spaces[one].written_ns, default=None)
+        name = min(names, key=lambda candidate: spaces[candidate].written_ns, default=None)
         if name is not None:
             new.evictions += len(spaces[name].records)  # for the metrics and the warning
             self._count(spaces[name], -spaces[name].size_bytes)

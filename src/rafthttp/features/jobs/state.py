@@ -34,7 +34,7 @@ Begun = Literal["begun", "done", "not holder", "clock"]
 """What became of a request to begin a run. `clock`: it is due in the leader's future."""
 
 Ending = Literal["done", "failed", "timed out"]
-"""How an attempt has ended. Nobody records the end of one that was interrupted."""
+"""How an attempt has ended. The end of an interrupted attempt is not recorded."""
 
 
 @since(FORMAT_1_SINCE)

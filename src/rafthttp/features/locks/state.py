@@ -169,7 +169,7 @@ class Locks(FeatureState):
     @since(SILENCES_SINCE)
     @command
     def record_silences(self, silences: list[tuple[int, int, float]]) -> None:
-        """Keep what the leader has counted, so that a restart does not begin the count anew.
+        """Keep what the leader has counted, so that a restart does not reset the count.
 
         Each silence is a fence, the log index of its last renewal, and the seconds since then. It
         has no effect on a claim that was renewed meanwhile.
@@ -184,10 +184,10 @@ class Locks(FeatureState):
     def release(self, name: str, request: str) -> None:
         """Give up the claim of this request, if there is one, and also a revoked one."""
         if (fence := self.fence_of(name, request)) is not None:
-            self._remove(fence)
+            self._remove_claim(fence)
         queue = self.queues.get(name)
         if queue and self.claims[queue[0]].request == request:
-            self._remove(queue[0])
+            self._remove_claim(queue[0])
 
     @since(FORMAT_1_SINCE)
     @command
@@ -209,15 +209,16 @@ class Locks(FeatureState):
         """Refuse all further renewals of a lock's holder. Return whether that claim is revoked.
 
         The holder may rely on its last renewal, so the claim keeps the lock until it expires or is
-        released. A claim with an infinite ttl would never expire, and is left alone.
+        released. A claim with an infinite ttl would never expire, and is left alone. So is the
+        lease of a queue's consumer, which takes each answer to its updates for a renewal.
 
         With `force`, the claim is removed at once, whatever its ttl. Its holder learns that only
         from its next renewal, so the lock may have two holders.
         """
-        if not (self.is_held(name, fence) and self._is_revocable(fence)):
+        if not self.is_held(name, fence) or self.is_consumer_lease(name, fence):
             return False
         if force:
-            self._remove(fence)
+            self._remove_claim(fence)
             return True
         claim = self.claims[fence]
         if claim.ttl == math.inf:
@@ -238,7 +239,7 @@ class Locks(FeatureState):
         claim = self.claims.get(fence)
         if claim is None or claim.renewed != renewed:
             return False
-        self._remove(fence)
+        self._remove_claim(fence)
         return True
 
     @since(CLAIM_TIMES_SINCE)
@@ -253,7 +254,9 @@ class Locks(FeatureState):
     def find_holders(self, fences: list[int]) -> list[int]:
         """Return the claims that hold their locks. It is for a member that gets no entries."""
         claims = self.claims
-        return [one for one in fences if one in claims and self.is_held(claims[one].name, one)]
+        return [
+            fence for fence in fences if fence in claims and self.is_held(claims[fence].name, fence)
+        ]
 
     @property
     def turns(self) -> Turns:
@@ -261,7 +264,7 @@ class Locks(FeatureState):
         return self._derive().turns
 
     def wake_all(self) -> None:
-        """Wake up all who wait for their turn (`FeatureState.wake_all`)."""
+        """Wake all requests that wait in this process (`FeatureState.wake_all`)."""
         super().wake_all()
         self.turns.wake_all()
 
@@ -274,24 +277,22 @@ class Locks(FeatureState):
         queue = self.queues.get(name)
         return queue is not None and queue[0] == fence
 
-    def _is_revocable(self, fence: int) -> bool:
-        """Return whether the owner of a claim would notice that `renew` refuses it."""
-        return True
-
-    def _remove(self, fence: int) -> None:
+    def _remove_claim(self, fence: int) -> None:
+        """Remove a claim, pass its lock on, and end whatever another feature has tied to it."""
         fences = self._fences()
         claim = self.claims.pop(fence)
         if not claim.is_revoked:
             del fences[claim.name, claim.request]
         queue = self.queues[claim.name]
         del queue[place := bisect_left(queue, fence)]
-        if not queue:
+        if queue:
+            self.turns.wake(fence)
+            if place == 0:
+                self._note_holder(queue[0])
+                self.turns.hand_over(queue[0])
+        else:
             del self.queues[claim.name]
-            return
-        self.turns.wake(fence)
-        if place == 0:
-            self._note_holder(queue[0])
-            self.turns.hand_over(queue[0])
+        self.after_claim_removed(claim.name, fence, ttl=claim.ttl, renewed_index=claim.renewed)
 
     def _note_holder(self, fence: int) -> None:
         if self._active_version >= HELD_TIMES_SINCE:

@@ -5,8 +5,9 @@ docs/internals/recipes.md.
 
 - What every copy applies. Logs rely on these rules, so a change needs a version.
     - The entries and the stored data: `operations` and `records`.
-    - The commands: `state`, and its base classes in `dispatch`, `endings`, `dead_letters`,
-      `allowances`, `replies`, `revocations` and `last_runs`.
+    - The commands: `state`. Each of its base classes calls only those that come before it here:
+      `store`, `replies`, `revocations`, `dispatch`, `reply_eviction`, `last_runs`, `allowances`,
+      `dead_letters` and `settlements`.
     - Their choices of a message or a queue: `lanes`, `suspects`, `refusals` and `fullest`.
     - The tasks of an application's commands: `command_tasks` and `cancelling`.
 - How a call gets into the log: `calls`, `enqueuing`, `timely`, `signatures` and `feature`.

@@ -134,9 +134,9 @@ class Allowances(Dispatcher):
         `name` is the queue's name. A `length_max` above 0 also limits its waiting and delayed
         messages.
         """
-        has_own_room = is_reply and self._has_separate_rooms
+        is_exempt = is_reply and self._keeps_kinds_apart
         queue = self.message_queues.get(name)
-        fits = has_own_room or (queue is not None and self._is_far_from_full(queue, size_bytes))
+        fits = is_exempt or (queue is not None and self._is_far_from_full(queue, size_bytes))
         for scope in () if fits else (name, None):
             usage = self.usage_of(scope)
             others_bytes_max = factor * usage.limit - size_bytes

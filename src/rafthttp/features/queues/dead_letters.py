@@ -1,8 +1,8 @@
 """`DeadLetters`: the messages that have failed for good, their reports, and their limits.
 
-The dead letter of a `@node.task` is *kept*: nothing else tells of that task, so no limit deletes
-it. Kept letters have an allowance of the size of their queue's limit, and together one of the limit
-of all queues. Beyond either, a queue that has some refuses new tasks.
+The dead letter of a `@node.task` is *kept*: it is the only record of that task, so no limit
+deletes it. Kept letters have an allowance of the size of their queue's limit, and together one of
+the limit of all queues. Beyond either, a queue that has some refuses new tasks.
 
 Other tasks store their failure as a result, and one of them must not block a queue that many share.
 So their dead letters are *evictable*: the oldest are deleted beyond `records.DEAD_MAX` or
@@ -19,13 +19,13 @@ from itertools import filterfalse
 from rafthttp.features.queues import records
 from rafthttp.features.queues.allowances import build_refusal
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
+from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.records import Message, Queue
-from rafthttp.features.queues.revocations import Revocations
 from rafthttp.state.since import since
 
 
 @since(records.KEPT_LETTERS_SINCE)
-class DeadLetters(Revocations):
+class DeadLetters(Dispatcher):
     """Adds and removes dead letters. The caller then dispatches their queues."""
 
     kept_bytes: int
@@ -94,7 +94,7 @@ class DeadLetters(Revocations):
             self._evict_dead_letters(message.queue)
 
     def _index_dead_letter(self, message: Message) -> None:
-        """Count a dead letter as kept or as evictable, if the active version tells them apart."""
+        """Count a dead letter as kept or as evictable, if the active version has both kinds."""
         if self._keeps_letters(message.queue):
             self.kept_bytes += message.cost
         elif self._active_version >= records.KEPT_LETTERS_SINCE:
@@ -103,7 +103,7 @@ class DeadLetters(Revocations):
     def _evict_dead_letters(self, grown_name: str) -> None:
         """While evictable letters exceed their limits, drop the oldest of the queue with the most.
 
-        The queue `grown_name` has just got one. If it takes half of the room, no search is needed.
+        The queue `grown_name` has just got one. If it takes half of a limit, no search is needed.
         """
         queues = self.message_queues
         grown_queue = queues[grown_name]

@@ -1,4 +1,4 @@
-"""`Dispatcher`: the messages of all queues, and the rules by which they reach consumers.
+"""`Dispatcher`: the rules by which the messages of all queues reach consumers.
 
 ```text
  put --> delayed --due--> waiting --deliver--> held --ack--> removed
@@ -20,14 +20,11 @@ an operator's drain, the queues of `@node.task` deliver nothing.
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
-from typing import Final
 
-from rafthttp.features.cache.state import CacheState
-from rafthttp.features.locks.state import Locks
-from rafthttp.features.queues import lanes, records, refusals, suspects
+from rafthttp.features.queues import lanes, refusals, suspects
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
 from rafthttp.features.queues.lanes import Choice
 from rafthttp.features.queues.records import (
@@ -35,118 +32,32 @@ from rafthttp.features.queues.records import (
     LANE_BY_LOSSES,
     SUSPECT,
     USUAL,
-    Consumer,
     Message,
     Queue,
     number_in,
 )
+from rafthttp.features.queues.replies import Replies
+from rafthttp.features.queues.revocations import Revocations
 from rafthttp.state.expiring import REMOVALS_MAX
 from rafthttp.state.legacy_loader import load_legacy
-from rafthttp.state.since import since
-
-_DELIVERY_BITS: Final = 10
-"""Deliveries are numbered by the log index, so the restore of a backup repeats no number. That
-index is then the time in microseconds, which leaves these of 63 bits until the year 2255."""
-
-_TIMERS_PER_MESSAGE: Final = 3
-"""A message needs up to two timers, for its delay and its expiry. One more may be obsolete."""
-
-HEAP_SLACK: Final = 64
-"""A heap may have this many obsolete items beyond its proportional limit before it is rebuilt."""
 
 
-@since(
-    records.QUEUES_SINCE,
-    delayed_bytes=records.FULL_QUEUES_SINCE,
-    revoked_bytes=records.BUSY_QUEUES_SINCE,
-    reply_bytes=records.BUSY_QUEUES_SINCE,
-)
-class Dispatcher(Locks, CacheState):
-    """The fields of `QueueState`. Its commands call these methods."""
-
-    message_queues: dict[str, Queue]
-    consumers: dict[str, Consumer]
-    """Each consumer is stored under the name of its claim."""
-    timers: list[tuple[int, int, str]]
-    """This heap has `(time_ns, message number, queue name)` for each end of a delay or expiry."""
-    undated: dict[int, str]
-    """This maps message numbers to queue names, for messages that were added while the time was
-    unknown. They count as delayed, and their `due_ns` and `expires_ns` are still durations."""
-    dead_letters: OrderedDict[int, Message]
-    dead_bytes: int
-    queued_bytes: int
-    queued_bytes_max: int
-    """This limits all queues together. With 0, the default limit applies."""
-    last_message: int
-    last_delivery: int
-    delayed_bytes: int
-    """The delayed messages of all queues cost this much together."""
-    revoked_bytes: int
-    reply_bytes: int
-    """These add up the fields of all queues that have the same names."""
-
-    @property
-    def queued_bytes_limit(self) -> int:
-        """The limit of all queues together."""
-        return self.queued_bytes_max or records.TOTAL_BYTES_DEFAULT
-
-    @property
-    def _has_separate_rooms(self) -> bool:
-        """Whether the active version keeps revoked messages and replies apart from live ones."""
-        return self._active_version >= records.BUSY_QUEUES_SINCE
-
-    @property
-    def _has_side_lanes(self) -> bool:
-        """Whether the active version keeps messages with a label or losses in `side_lanes`."""
-        return self._active_version >= records.ENDINGS_SINCE
-
-    @property
-    def _has_delayed_allowance(self) -> bool:
-        """Whether the active version counts delayed messages apart from the others."""
-        return self._active_version >= records.FULL_QUEUES_SINCE
-
-    def _ensure_queue(self, name: str) -> Queue:
-        """Return the queue with a name, and create it if it does not exist."""
-        if name not in self.message_queues:
-            self.message_queues[name] = Queue()
-        return self.message_queues[name]
+class Dispatcher(Revocations, Replies):
+    """Adds, schedules, delivers and discards messages of every kind."""
 
     def _delete_queue_if_unused(self, name: str) -> None:
-        """Delete a queue that has no message, consumer, dead letter or limit of its own."""
+        """Delete a queue that has no message, consumer, dead letter or limit of its own.
+
+        Each change of a queue ends here, so this also sets or cancels the deadline of its replies.
+        """
         queue = self.message_queues.get(name)
-        if queue is None:
-            return
-        is_used = queue.size_bytes or queue.consumers or queue.dead or queue.size_bytes_max
-        if not is_used:
-            del self.message_queues[name]
+        if queue is not None:
+            is_used = queue.size_bytes or queue.consumers or queue.dead or queue.size_bytes_max
+            if not is_used:
+                del self.message_queues[name]
+        self._update_deadline(name)
 
-    def _add_queued_bytes(self, queue: Queue, growth: int) -> None:
-        queue.size_bytes += growth
-        self.queued_bytes += growth
-
-    def _add_delayed_bytes(self, queue: Queue, growth: int) -> None:
-        if self._has_delayed_allowance:
-            queue.delayed_bytes += growth
-            self.delayed_bytes += growth
-
-    # -- messages that nobody holds
-
-    def _delay_message(self, queue: Queue, message: Message) -> None:
-        """Store a message as delayed. Its cost must stay the same until `_take_message`."""
-        queue.delayed[message.number] = message
-        self._add_delayed_bytes(queue, self._count_delayed_bytes(message))
-
-    def _count_delayed_bytes(self, message: Message) -> int:
-        """Return what a delayed message takes of the allowance of delayed messages."""
-        return 0 if message.is_reply and self._has_separate_rooms else message.cost
-
-    def _take_message(self, queue: Queue, number: int) -> Message:
-        """Take out a waiting or delayed message, which the caller then schedules or discards."""
-        if number not in queue.delayed:
-            return queue.waiting.pop(number)
-        message = queue.delayed.pop(number)
-        self._add_delayed_bytes(queue, -self._count_delayed_bytes(message))
-        return message
+    # -- messages that no consumer holds
 
     def _add_message(self, message: Message, now_ns: int | None) -> None:
         """Add a new message, whose `due_ns` and `expires_ns` are still durations.
@@ -155,6 +66,8 @@ class Dispatcher(Locks, CacheState):
         delayed until `_schedule_undated` runs.
         """
         queue = self._ensure_queue(message.queue)
+        if message.is_reply:
+            self._count_reply(queue, message, 1)
         self._add_queued_bytes(queue, message.cost)
         if message.key:
             queue.keys[message.key] = message.number
@@ -211,7 +124,14 @@ class Dispatcher(Locks, CacheState):
         self._dispatch_queues(names)
 
     def _schedule_message(self, queue: Queue, message: Message) -> None:
-        """Let a message wait, be delayed or expire, as its times say."""
+        """Let a message wait, be delayed or expire, as its times say.
+
+        A revoked message that is due waits apart from the live ones, and does not expire.
+        """
+        if message.due_ns <= self.clock_ns and self._waits_apart(message):
+            message.since_ms = self.entry._time_ns // 10**6
+            self._set_aside(queue, message)
+            return
         if 0 < message.expires_ns <= self.clock_ns:
             queue.expired += 1
             self._discard_message(queue, message)
@@ -231,31 +151,18 @@ class Dispatcher(Locks, CacheState):
             self._set_timer(timer_ns, message)
 
     def _discard_message(self, queue: Queue, message: Message) -> None:
-        """Free the bytes and the deduplication key of a message that the caller has taken out."""
+        """Free the bytes, key and revocation id of a message that the caller has taken out."""
+        self._discard_keeping_id(queue, message)
+        self._free_revocation_id(message)
+
+    def _discard_keeping_id(self, queue: Queue, message: Message) -> None:
+        """Free only the bytes and the key. A dead letter may be revived, so it keeps its id."""
         self._add_queued_bytes(queue, -message.cost)
         queue.keys.pop(message.key, None)
+        if message.is_reply:
+            self._count_reply(queue, message, -1)
 
-    def _set_timer(self, time_ns: int, message: Message) -> None:
-        """Look at a message again at a time. Remove obsolete timers if they have piled up."""
-        heappush(self.timers, (time_ns, message.number, message.queue))
-        timers_max = (
-            _TIMERS_PER_MESSAGE * self.queued_bytes // records.MESSAGE_COST_BYTES + HEAP_SLACK
-        )
-        if len(self.timers) > timers_max:
-            self.timers = list(dict.fromkeys(filter(self._find_timer_message, self.timers)))
-            heapify(self.timers)
-
-    def _find_timer_message(self, timer: tuple[int, int, str]) -> Message | None:
-        """Return a timer's message, or None if it was delivered, removed or rescheduled since."""
-        time_ns, number, name = timer
-        if (queue := self.message_queues.get(name)) is None:
-            return None
-        if message := queue.delayed.get(number):
-            return message if time_ns in (message.due_ns, message.expires_ns) else None
-        message = queue.waiting.get(number)
-        return message if message and time_ns == message.expires_ns else None
-
-    def _fire_due_timers(self) -> None:
+    def _fire_message_timers(self) -> None:
         """Let messages become due or expire, by the present time in the log.
 
         One call handles a bounded number of timers.
@@ -277,13 +184,6 @@ class Dispatcher(Locks, CacheState):
             self._compact_lanes(self.message_queues[name])
         self._dispatch_queues(names)
 
-    def _compact_lanes(self, queue: Queue) -> None:
-        """Rebuild each lane (a heap of waiting messages) that has mostly expired messages."""
-        for lane in (*queue.lanes, *queue.side_lanes.values()):
-            if len(lane) > 2 * len(queue.waiting) + HEAP_SLACK:
-                lane[:] = [rank for rank in lane if number_in(rank) in queue.waiting]
-                heapify(lane)
-
     # -- handing out
 
     def after_drain(self) -> None:
@@ -297,13 +197,21 @@ class Dispatcher(Locks, CacheState):
         return self.is_draining() and name.startswith(QUEUE_PREFIX)
 
     def _dispatch_queues(self, names: Iterable[str]) -> None:
-        """Hand the messages of some queues to their idle consumers, one to each in turn."""
+        """Hand the messages of some queues to their idle consumers, and delete unused queues.
+
+        Live messages go to one consumer after another, unless a drain holds them back. Revoked
+        messages need no room in a prefetch, so each idle consumer then takes up to
+        `records.REVOKED_HELD_MAX` of them.
+        """
         for name in names:
             queue = self.message_queues.get(name)
             if queue is None:
                 continue
             if not self._is_drained(name):
                 self._dispatch_lanes(queue)
+            if queue.revoked:
+                for owner in queue.idle:
+                    self._fill_with_revoked(owner, queue)
             self._delete_queue_if_unused(name)
 
     def _dispatch_lanes(self, queue: Queue) -> None:
@@ -348,7 +256,14 @@ class Dispatcher(Locks, CacheState):
                     self._deliver_next(owner, queue)
 
     def _fill_prefetch(self, owner: str) -> None:
-        """Give a consumer all that it has room for, and let it be idle if room is left.
+        """Give a consumer live messages up to its prefetch limit, and revoked ones beside them."""
+        self._fill_with_live(owner)
+        if self.revoked_bytes:
+            for name in self.consumers[owner].queues:
+                self._fill_with_revoked(owner, self.message_queues[name])
+
+    def _fill_with_live(self, owner: str) -> None:
+        """Give a consumer the live messages that it has room for. If room is left, it is idle.
 
         `owner` is the consumer's name. The most urgent message of all its queues, which has the
         lowest rank, comes first. If the consumer is too busy for that one, it gets no other either.
@@ -391,8 +306,13 @@ class Dispatcher(Locks, CacheState):
         choice: Choice | None = load_legacy("queues").choose(queue, consumer, self.clock_ns)
         return choice
 
+    def _answer_fetch(self, owner: str, queue: Queue) -> None:
+        """Give a consumer the one message that it requested: a live one, or else a revoked one."""
+        if not self._deliver_next(owner, queue, is_fetch=True) and queue.revoked:
+            self._deliver_revoked(owner, queue)
+
     def _deliver_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
-        """Give a consumer the most urgent message that it may have. Return whether it got one.
+        """Give a consumer the most urgent live message that it may have. Return whether it got one.
 
         `owner` is the consumer's name. If it is too busy for that message, it is paused, or it
         would stay too busy. With `is_fetch`, it has requested a single message, and is never
@@ -417,27 +337,6 @@ class Dispatcher(Locks, CacheState):
         message = queue.waiting.pop(number_in(heappop(choice.lane)))
         self._free_key(queue, message)
         self._add_delivery(owner, queue, message)
-
-    def _free_key(self, queue: Queue, message: Message) -> None:
-        """Take away a message's deduplication key, so that a later message with that key runs."""
-        if message.key:
-            self._add_queued_bytes(queue, -len(message.key))
-            del queue.keys[message.key]
-            message.key = ""
-
-    def _add_delivery(self, owner: str, queue: Queue, message: Message) -> None:
-        """Let the consumer `owner` hold a message, and wake that consumer's request."""
-        consumer = self.consumers[owner]
-        message.times += 1
-        queue.held += 1
-        self.last_delivery = max(self.last_delivery + 1, self.entry.index << _DELIVERY_BITS)
-        consumer.last = self.last_delivery
-        consumer.held[consumer.last] = message
-        if self._has_side_lanes:
-            suspects.note_delivery(queue, consumer, consumer.last, self.clock_ns)
-        else:
-            consumer.lane = max(consumer.lane, LANE_BY_LOSSES[message.losses])
-        self.turns.hand_over(owner)
 
     def _set_prefetch(self, owner: str, wanted: dict[str, int], limit: int) -> list[str]:
         """Set a consumer's queues and its prefetch limit. Return the queues to dispatch next.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 
-from rafthttp.features.queues.dispatch import HEAP_SLACK
 from rafthttp.features.queues.records import Queue
+from rafthttp.features.queues.store import HEAP_SLACK
 
 
 class FullestQueues:

@@ -22,7 +22,7 @@ SCHEDULES_SINCE: Final = 12
 FULL_QUEUES_SINCE: Final = 13
 """The version that has `revocations`, `replies`, and `allowances` for delayed messages."""
 BUSY_QUEUES_SINCE: Final = 15
-"""The version in which neither revoked messages nor replies take the room of live messages."""
+"""The version in which neither revoked messages nor replies count against live messages."""
 TRACES_SINCE: Final = 16
 """The version that has `operations.PutTraced` and `Message.trace`."""
 BEGUN_TASKS_SINCE: Final = 19
@@ -256,7 +256,7 @@ class Queue:
 
     @property
     def dead_share(self) -> float:
-        """The share that this queue takes of the room for all dead letters."""
+        """The share that this queue takes of the limits of all dead letters."""
         return max(self.dead / DEAD_MAX, self.dead_bytes / DEAD_BYTES_MAX)
 
 

@@ -17,7 +17,7 @@ _LABELS_MAX: Final = 100
 """Each hand-out looks at all labels of its queue. Further messages share `_OTHER_LABEL`."""
 _OTHER_LABEL: Final = b"\0other"
 _DEAD_SHARE_MAX: Final = 0.5
-"""Refused messages keep waiting once their queue takes this share of the room for dead letters."""
+"""Refused messages keep waiting once their queue takes this share of the dead letters' limits."""
 
 
 def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> None:

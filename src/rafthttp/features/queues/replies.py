@@ -1,10 +1,11 @@
-"""`Replies`: drops the replies in a queue that nobody has used for a time, or that have no room.
+"""`Replies`: the deadlines and the sizes of replies, by which `ReplyEviction` drops them.
 
-As with RabbitMQ's `x-expires`, a consumer, a fetch and a declaration use a queue, and a further
-message does not. The time begins no sooner than a message waits. Only replies are dropped.
+A queue loses its replies once it has been unused for a time. As with RabbitMQ's `x-expires`, a
+consumer, a fetch and a declaration use a queue, and a further message does not. The time begins no
+sooner than a message waits. Only replies are dropped.
 
-All replies together have a room of their own, as large as the limit of all queues. To refuse a
-reply would fail a task that has run, so beyond that room the fullest queue loses its oldest.
+All replies together have an allowance of their own, as large as the limit of all queues. To refuse
+a reply would fail a task that has run, so beyond that allowance the fullest queue loses its oldest.
 
 These rules are part of the stored format, from version `records.FULL_QUEUES_SINCE` on. Before
 `records.BUSY_QUEUES_SINCE`, replies count like other messages, and only expire.
@@ -14,23 +15,17 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from heapq import heappop, heappush
-from itertools import chain
-from typing import Final
 
 from rafthttp.features.queues import records
-from rafthttp.features.queues.dispatch import HEAP_SLACK, Dispatcher
 from rafthttp.features.queues.fullest import FullestQueues
 from rafthttp.features.queues.operations import PutReply
 from rafthttp.features.queues.records import Message, Queue
-from rafthttp.state.expiring import REMOVALS_MAX
+from rafthttp.features.queues.store import HEAP_SLACK, QueueStore
 from rafthttp.state.since import since
-
-_DROPS_PER_COPY: Final = 10_000
-"""To find its first item, a dictionary passes all that were removed before it. A copy has none."""
 
 
 @since(records.FULL_QUEUES_SINCE, last_dropped_reply=records.BUSY_QUEUES_SINCE)
-class Replies(Dispatcher):
+class Replies(QueueStore):
     """The fields of `QueueState` for replies. Each key is the name of a queue."""
 
     __slots__ = ("_fullest",)
@@ -45,7 +40,7 @@ class Replies(Dispatcher):
     """This queue was the last to lose a reply for lack of room, at this time of the log's clock."""
 
     def wake_all(self) -> None:
-        """Also let go of the queues that a snapshot has replaced (`FeatureState.wake_all`)."""
+        """Let go of the queues that a snapshot has replaced (`FeatureState.wake_all`)."""
         super().wake_all()
         self._fullest: FullestQueues | None = None
 
@@ -67,21 +62,9 @@ class Replies(Dispatcher):
         if queue.replies_expire_ns is None:
             queue.replies_expire_ns = self.declared_expiries_ns.get(put.queue, put.queue_expires_ns)
 
-    def _add_message(self, message: Message, now_ns: int | None) -> None:
-        """Also count a reply."""
-        if message.is_reply:
-            self._count_reply(self._ensure_queue(message.queue), message, 1)
-        super()._add_message(message, now_ns)
-
-    def _discard_message(self, queue: Queue, message: Message) -> None:
-        """Also free the room of a reply."""
-        super()._discard_message(queue, message)
-        if message.is_reply:
-            self._count_reply(queue, message, -1)
-
     def _count_reply(self, queue: Queue, reply: Message, sign: int) -> None:
         """Add or subtract a reply's cost, without the key, which a delivery takes away."""
-        if self._has_separate_rooms:
+        if self._keeps_kinds_apart:
             growth = sign * (reply.cost - len(reply.key))
             queue.reply_bytes += growth
             self.reply_bytes += growth
@@ -89,65 +72,13 @@ class Replies(Dispatcher):
                 fullest.add(reply.queue)
 
     def _get_fullest(self) -> FullestQueues | None:
-        """Return the index of the queues, once the room of this state has been full."""
+        """Return the index of the queues, once replies have filled their allowance."""
         fullest: FullestQueues | None = getattr(self, "_fullest", None)
         return fullest if fullest is not None and fullest.queues is self.message_queues else None
-
-    def _drop_excess_replies(self, added_bytes: int) -> None:
-        """Make room after a reply of this cost was added, and offered to the consumers.
-
-        A reply that is larger than the whole room stays until the next one. An excess from before,
-        as after the limit was lowered, goes in steps of `REMOVALS_MAX`.
-        """
-        excess_bytes = self.reply_bytes - self.queued_bytes_limit
-        if added_bytes > self.queued_bytes_limit:
-            excess_bytes -= added_bytes
-        if excess_bytes <= 0:
-            return
-        fullest = self._get_fullest() or FullestQueues(self.message_queues)
-        self._fullest = fullest
-        earlier_excess_bytes = excess_bytes - added_bytes
-        dropped_count = 0
-        all_held: set[str] = set()
-        while excess_bytes > (0 if dropped_count < REMOVALS_MAX else max(earlier_excess_bytes, 0)):
-            name = fullest.pop()
-            if name in all_held:
-                continue
-            queue = self.message_queues[name]
-            excess_bytes -= queue.reply_bytes
-            if self._drop_oldest_reply(name):
-                dropped_count += 1
-                excess_bytes += queue.reply_bytes
-                fullest.add(name)  # `wake_all` may have taken the index from `_count_reply`
-            else:  # held replies cannot be dropped, and other queues must not pay for them
-                all_held.add(name)
-        for name in all_held:
-            fullest.add(name)
-
-    def _drop_oldest_reply(self, name: str) -> bool:
-        """Drop the reply that has waited longest in a queue. Return False if all are held."""
-        queue = self.message_queues[name]
-        messages = chain(queue.waiting.values(), queue.delayed.values())
-        reply = next((message for message in messages if message.is_reply), None)
-        if reply is None:
-            return False
-        self._discard_message(queue, self._take_message(queue, reply.number))
-        queue.expired += 1
-        if queue.expired % _DROPS_PER_COPY == 0:
-            queue.waiting = dict(queue.waiting)
-        self.last_dropped_reply = (name, self.clock_ns)
-        self._compact_lanes(queue)
-        self._delete_queue_if_unused(name)
-        return True
 
     def _note_use(self, name: str) -> None:
         """Let the time for which a queue is unused begin again."""
         self._cancel_deadline(name)
-        self._update_deadline(name)
-
-    def _delete_queue_if_unused(self, name: str) -> None:
-        """Also start or stop the time of its replies. Each change of a queue ends here."""
-        super()._delete_queue_if_unused(name)
         self._update_deadline(name)
 
     def _update_deadline(self, name: str) -> None:
@@ -174,21 +105,3 @@ class Replies(Dispatcher):
 
     def _has_expired_replies(self, now_ns: int) -> bool:
         return bool(self.reply_timers) and self.reply_timers[0][0] <= now_ns
-
-    def _fire_due_timers(self) -> None:
-        """Also drop expired replies. After `REMOVALS_MAX`, further queues wait for a later call."""
-        super()._fire_due_timers()
-        seen_count = 0
-        while seen_count < REMOVALS_MAX and self._has_expired_replies(self.clock_ns):
-            _, name = self.reply_timers[0]
-            queue = self.message_queues[name]
-            seen_count += len(queue.waiting)
-            for message in list(queue.waiting.values()):
-                if message.is_reply:
-                    self._discard_message(queue, self._take_message(queue, message.number))
-                    queue.expired += 1
-            self._compact_lanes(queue)
-            self._cancel_deadline(name)
-            if not queue.held:  # no reply can return, so the other messages need no deadline
-                queue.replies_expire_ns = None
-            self._delete_queue_if_unused(name)

@@ -1,7 +1,7 @@
-"""`Revocations`: finds messages by an id of their sender, marks them, and makes them due.
+"""`Revocations`: the index of messages that their sender can revoke, and the revoked ones.
 
 A revoked message is still delivered, so that its consumer can end what depends on it. The mark is
-its absence from the index, so nobody has to search for a message that a consumer holds.
+its absence from the index, so a revocation need not search the messages that consumers hold.
 
 Revoked messages wait apart from the live ones, and each consumer holds a few beside its prefetch.
 So neither kind waits for the other. A consumer with a full prefetch gets them when it next writes.
@@ -15,7 +15,6 @@ These rules are part of the stored format, from version `records.FULL_QUEUES_SIN
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
 from typing import Final
 
 from rafthttp.features.queues.operations import PutRevocable
@@ -26,7 +25,7 @@ from rafthttp.features.queues.records import (
     Message,
     Queue,
 )
-from rafthttp.features.queues.replies import Replies
+from rafthttp.features.queues.store import QueueStore
 from rafthttp.features.queues.suspects import GROUP_LOSSES
 from rafthttp.state.since import since
 
@@ -38,7 +37,7 @@ _SENDER_NS: Final = 10**9
 
 
 @since(FULL_QUEUES_SINCE)
-class Revocations(Replies):
+class Revocations(QueueStore):
     """The fields of `QueueState` for messages with a `revocation_id`."""
 
     revocable: dict[bytes, dict[int, str]]
@@ -68,37 +67,11 @@ class Revocations(Replies):
             del self.recent_revocations_ns[put.revocation_id]
         self.revocable.setdefault(put.revocation_id, {})[message.number] = message.queue
 
-    def _revoke_messages(self, revocation_ids: list[bytes]) -> int:
-        """Mark the messages with these ids, make the delayed ones due, and return how many."""
-        names: list[str] = []
-        for revocation_id in revocation_ids:
-            self._remember_revocation(revocation_id)
-            for number, name in self.revocable.pop(revocation_id, {}).items():
-                names.append(name)
-                queue = self.message_queues[name]
-                if number in queue.delayed:
-                    message = self._take_message(queue, number)
-                    message.due_ns = 0
-                    self._schedule_message(queue, message)
-                elif number in queue.waiting and self._waits_apart(queue.waiting[number]):
-                    self._set_aside(queue, self._take_message(queue, number))
-                    self._compact_lanes(queue)
-        self._dispatch_queues(dict.fromkeys(names))
-        return len(names)
-
     def _waits_apart(self, message: Message) -> bool:
         """Return whether a message belongs in `Queue.revoked` once it is due."""
-        if not (self.is_revoked(message) and self._has_separate_rooms):
+        if not (self.is_revoked(message) and self._keeps_kinds_apart):
             return False
         return not message.label and message.losses < GROUP_LOSSES
-
-    def _schedule_message(self, queue: Queue, message: Message) -> None:
-        """Also set a revoked message aside."""
-        if message.due_ns <= self.clock_ns and self._waits_apart(message):
-            message.since_ms = self.entry._time_ns // 10**6
-            self._set_aside(queue, message)
-        else:
-            super()._schedule_message(queue, message)
 
     def _set_aside(self, queue: Queue, message: Message) -> None:
         """Let a message wait in `Queue.revoked`. It neither expires there, nor has duplicates."""
@@ -117,35 +90,11 @@ class Revocations(Replies):
         self._add_revoked_bytes(queue, -sum(message.cost for message in messages))
         return messages
 
-    def _dispatch_queues(self, names: Iterable[str]) -> None:
-        """Also hand revoked messages to the idle consumers."""
-        for name in names:
-            super()._dispatch_queues([name])
-            queue = self.message_queues.get(name)
-            if queue is not None and queue.revoked:
-                for owner in queue.idle:
-                    self._fill_with_revoked(owner, queue)
-
-    def _fill_prefetch(self, owner: str) -> None:
-        """Also give the consumer revoked messages, however many live ones it holds."""
-        super()._fill_prefetch(owner)
-        if self.revoked_bytes:
-            for name in self.consumers[owner].queues:
-                self._fill_with_revoked(owner, self.message_queues[name])
-
     def _fill_with_revoked(self, owner: str, queue: Queue) -> None:
+        """Give a consumer a few revoked messages, however many live ones it holds."""
         consumer = self.consumers[owner]
         while queue.revoked and consumer.limit and len(consumer.revoked) < REVOKED_HELD_MAX:
             self._deliver_revoked(owner, queue)
-
-    def _deliver_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
-        """Also answer a fetch with a revoked message, if no live one is there for it."""
-        if super()._deliver_next(owner, queue, is_fetch=is_fetch):
-            return True
-        if not (is_fetch and queue.revoked):
-            return False
-        self._deliver_revoked(owner, queue)
-        return True
 
     def _deliver_revoked(self, owner: str, queue: Queue) -> None:
         _, message = queue.revoked.popitem(last=False)
@@ -161,15 +110,6 @@ class Revocations(Replies):
         recent.move_to_end(revocation_id)
         while len(recent) > RECENT_MAX or next(iter(recent.values())) + _RECENT_NS <= self.clock_ns:
             recent.popitem(last=False)
-
-    def _discard_message(self, queue: Queue, message: Message) -> None:
-        """Also free the message's id."""
-        super()._discard_message(queue, message)
-        self._free_revocation_id(message)
-
-    def _discard_keeping_id(self, queue: Queue, message: Message) -> None:
-        """Discard a message that becomes a dead letter. It may be revived, so it keeps its id."""
-        super()._discard_message(queue, message)
 
     def _free_revocation_id(self, message: Message) -> None:
         """Remove a message that is gone for good from the index."""

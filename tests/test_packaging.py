@@ -35,18 +35,26 @@ def test_members_report_the_version_of_the_package() -> None:
 
 @pytest.mark.wide
 @pytest.mark.varying
-def test_an_application_imports_exactly_the_packages_that_are_always_installed() -> None:
+@pytest.mark.parametrize(
+    ("use", "unused"),
+    [("", {"cryptography"}), ("TLSFiles()", set())],
+    ids=["without TLS", "with TLS"],
+)
+def test_an_application_imports_exactly_the_packages_that_are_always_installed(
+    use: str, unused: set[str]
+) -> None:
     done = run(
         "import sys; before = set(sys.modules)\n"
         "from rafthttp import Node, StateMachine\n"
+        f"from rafthttp.http import TLSFiles; {use}\n"
         "print(*{name.partition('.')[0] for name in set(sys.modules) - before})"
     )
     installed = packages_distributions()
     imported = {package for name in done.stdout.split() for package in installed.get(name, ())}
-    # msgspec uses typing_extensions only where another package has installed it.
-    assert imported - {PROJECT["name"], "typing_extensions"} == package_names(
-        PROJECT["dependencies"]
-    )
+    # cryptography needs cffi. msgspec uses typing_extensions where another package installs it.
+    indirect = {"cffi", "typing_extensions"}
+    expected = package_names(PROJECT["dependencies"]) - unused
+    assert imported - {PROJECT["name"], *indirect} == expected
 
 
 @pytest.mark.slow

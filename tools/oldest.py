@@ -16,7 +16,7 @@ PROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["pr
 _ADAPTERS: Final = ("aiohttp", "cachelib", "celery", "channels", "django", "limits")
 EXTRAS: Final = ("server", "speed", *_ADAPTERS, "opentelemetry", "test-quick")
 # Only the tests use these, so they get their usual versions. Each is the beginning of a name.
-TEST_TOOLS: Final = ("hatch", "pytest", "hypothesis", "trustme", "apsw", "psutil")
+TEST_TOOLS: Final = ("hatch", "pytest", "hypothesis", "trustme", "apsw")
 
 
 def pins(requirements: Iterable[str]) -> list[str]:

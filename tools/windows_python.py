@@ -25,7 +25,7 @@ _PREFIX: Final = DIRECTORY / "python"
 _PACKAGES: Final = _PREFIX / "Lib" / "site-packages"
 
 _PROJECT: Final = f"{ROOT}[server,dev,cachelib,celery,channels,django]"
-_LIBRARIES: Final = ("flask", "flask-caching", "django-tasks", "psutil", "pytest", "pytest-timeout")
+_LIBRARIES: Final = ("flask", "flask-caching", "django-tasks", "pytest", "pytest-timeout")
 _OLDER_LIBRARIES: Final = ("fastapi==0.115.3", "pydantic==2.7.0")
 """A newer pydantic needs `bcryptprimitives.dll`, which Wine 8 lacks."""
 _UNPINNED: Final = ("fastapi==", "pydantic==", "pydantic-core==", "starlette==")

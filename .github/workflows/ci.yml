@@ -37,7 +37,7 @@ jobs:
         with:
           python-version: '3.11'
       - run: python -m pip install --upgrade --constraint constraints.txt pip
-      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt ".[server,dev,cachelib,celery,channels,django]" fastapi flask flask-caching django-tasks psutil pytest pytest-timeout
+      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt ".[server,dev,cachelib,celery,channels,django]" fastapi flask flask-caching django-tasks pytest pytest-timeout
       - run: python -m pytest tests/systems/windows
 
   gate:

@@ -3,7 +3,6 @@
 import sys
 
 import pytest
-from django.core.exceptions import ImproperlyConfigured
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -50,12 +49,6 @@ def test_an_option_without_meaning_is_named_once_without_its_value(monkeypatch, 
     assert "random_prefix_length" in caplog.text
     assert "password" in caplog.text
     assert "sesame" not in caplog.text
-
-
-def test_encryption_without_its_package_is_refused(monkeypatch):
-    monkeypatch.setitem(sys.modules, "cryptography.fernet", None)
-    with pytest.raises(ImproperlyConfigured, match="pip install cryptography"):
-        Layer(URL, symmetric_encryption_keys=["key"])
 
 
 @settings(max_examples=20)

@@ -1,7 +1,7 @@
 """Make Python on Linux look like Python on macOS. Every Python there runs this first."""
 
 import fcntl
-import importlib
+import importlib.util
 import os
 import platform
 import select
@@ -47,10 +47,11 @@ def _load_what_needs_linux():
     importlib.import_module("ctypes.util")
     sysconfig.get_config_vars()
     sysconfig.get_paths()
-    if proc := os.environ.get("HARNESS_PROC"):  # the tests watch their processes with psutil
+    if importlib.util.find_spec("psutil"):  # a new virtual environment lacks it
         import psutil
 
-        psutil.PROCFS_PATH = proc
+        # On a Mac, psutil needs no `/proc`.
+        psutil.PROCFS_PATH = os.environ.get("HARNESS_PROC", psutil.PROCFS_PATH)
 
 
 def _remove_names():

@@ -16,7 +16,8 @@ from harness.servers.certificates import (
     make_authority,
     write_files,
 )
-from rafthttp.http.security.certificates import Validity, read_certificates
+from rafthttp.http.security.certificate_reader import read_certificates
+from rafthttp.http.security.certificates import Validity
 from rafthttp.http.security.tls_files import TLSFiles, files_in_use
 
 YEAR = 365 * DAY

@@ -74,12 +74,8 @@ def _make_cipher(keys: object) -> MultiFernet:
         key and isinstance(key, str | bytes) for key in keys
     ):
         raise ConfigError("symmetric_encryption_keys must be a list of keys, none of them empty")
-    try:
-        from cryptography.fernet import Fernet, MultiFernet  # only this option needs the package
-    except ImportError as error:
-        raise ConfigError(
-            "symmetric_encryption_keys needs a further package: pip install cryptography"
-        ) from error
+    from cryptography.fernet import Fernet, MultiFernet  # only this option pays for the import
+
     ciphers = []
     for key in keys:
         digest = hashlib.sha256(key.encode() if isinstance(key, str) else key).digest()

@@ -28,7 +28,7 @@ class LoadedFiles:
     """What was made of one version of the files.
 
     Attributes:
-        chain: The certificates in this side's file, its own first.
+        chain: The certificates in this side's file, its own first. An unreadable one is None.
         trusted: The authorities in the file with them. Those of the system are not listed.
         nameless_client: This context is like `client`, but checks no name. It is None unless both
             a certificate and an authority were given.
@@ -37,13 +37,18 @@ class LoadedFiles:
     client: ssl.SSLContext
     server: ssl.SSLContext | None
     nameless_client: ssl.SSLContext | None
-    chain: Sequence[Certificate]
-    trusted: Sequence[Certificate]
+    chain: Sequence[Certificate | None]
+    trusted: Sequence[Certificate | None]
+
+    @property
+    def certificate(self) -> Certificate | None:
+        """This side's certificate, if it has one that can be read."""
+        return self.chain[0] if self.chain else None
 
     @property
     def certificate_validity(self) -> Validity | None:
-        """The dates of this side's certificate, if it has one."""
-        return self.chain[0].validity if self.chain else None
+        """The dates of this side's certificate, if they are known."""
+        return None if self.certificate is None else self.certificate.validity
 
     def find_authority_validity(self, now: float) -> Validity | None:
         """Return the dates of the needed authority that is not valid, or else that ends first."""
@@ -91,7 +96,7 @@ def _check_as_server(files: LoadedFiles, host: str | None) -> str | None:
 def _check_as_client(files: LoadedFiles, host: str | None) -> str | None:
     if files.nameless_client is None or files.server is None:
         return None
-    if files.chain and not files.chain[0].allows_client:
+    if files.certificate is not None and not files.certificate.allows_client:
         return "the certificate lacks the use clientAuth"
     _, refusal = _shake_hands(files.nameless_client, files.server, None)
     return refusal and f"a member with the same authorities refuses it from a client ({refusal})"

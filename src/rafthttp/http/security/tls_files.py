@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final, NoReturn, Self
 
 from rafthttp.http.security import secret_files
-from rafthttp.http.security.certificates import read_certificates
 from rafthttp.http.security.renewal import LoadedFiles, find_regression
 from rafthttp.interpreter.secrecy import SecretBytes, hides_variables
 from rafthttp.raft.errors import ConfigError
@@ -142,6 +141,9 @@ class TLSFiles:
         return content
 
     def _load(self) -> LoadedFiles:
+        # Only a process with TLS pays for the import of `cryptography`.
+        from rafthttp.http.security.certificate_reader import read_certificates
+
         contents = self._read()
         for path, content in zip((self.cert, self.key, self.ca), contents, strict=True):
             if not encoding_of(content).startswith("utf-8"):
@@ -152,6 +154,14 @@ class TLSFiles:
         client = self.make_client_context()
         chain = read_certificates(contents[0])
         trusted = read_certificates(contents[2])
+        for path, certificates in ((self.cert, chain), (self.ca, trusted)):
+            if None in certificates:
+                _log.info(
+                    "certificate number %d in %s breaks the rules of X.509, so its end is not"
+                    " monitored. If you depend on it, have it issued again",
+                    certificates.index(None) + 1,
+                    path,
+                )
         if self.cert is None or self.key is None:
             return LoadedFiles(client, None, None, chain, trusted)
         nameless_client = None

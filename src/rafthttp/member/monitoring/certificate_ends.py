@@ -50,7 +50,7 @@ def report_tls(files: TLSFiles, unix_now: float) -> TlsReport:
     return TlsReport(
         loaded.certificate_validity,
         loaded.find_authority_validity(unix_now),
-        lacks_client_auth=bool(loaded.chain) and not loaded.chain[0].allows_client,
+        lacks_client_auth=loaded.certificate is not None and not loaded.certificate.allows_client,
         renewal_error=renewal_error,
     )
 

@@ -4,10 +4,13 @@ import os
 import subprocess
 import sys
 
+import psutil
+import pytest
+
 from harness.processes.program import Program
 from harness.waiting import wait_until
 from rafthttp.host.place import processes
-from rafthttp.host.place.processes import Process, master
+from rafthttp.host.place.processes import Process, children, master
 from rafthttp.interpreter.generations import generation
 
 HAS_PROC = sys.platform == "linux"
@@ -18,13 +21,44 @@ def test_a_zombie_does_not_run():
         process = Process.of(child.pid)
         assert process.is_running()
         child.kill()
-        if HAS_PROC:
-            wait_until(lambda: not process.is_running())
+        wait_until(lambda: not process.is_running())
     assert not process.is_running()
 
 
 def test_a_later_process_with_the_same_id_is_another_one():
     assert Process(os.getpid(), started=-1).is_running() is not HAS_PROC
+
+
+def test_a_process_that_proc_hides_still_runs(monkeypatch, tmp_path):
+    """With `hidepid=2`, a worker does not see a master that runs as root."""
+    monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path), raising=False)
+    assert Process.of(os.getppid()).is_running()
+
+
+@pytest.mark.skipif(not HAS_PROC, reason="only Linux has /proc")
+def test_children_are_listed_unless_proc_is_that_of_another_namespace(monkeypatch):
+    with Program(["/bin/cat"], stdin=subprocess.PIPE) as child:
+        assert child.pid in children()
+        assert os.getppid() not in children()
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "readlink", lambda _: str(os.getpid() + 1))
+            assert children() == []
+
+
+@pytest.mark.skipif(not HAS_PROC, reason="only Linux has /proc")
+def test_children_are_listed_although_another_process_may_not_be_read(monkeypatch):
+    """`hidepid=1` lists the processes of other users, and denies access to their files."""
+
+    def open_unless_foreign(path, *arguments, real_open=open, **options):
+        if path == f"/proc/{os.getppid()}/stat":
+            raise PermissionError(path)
+        return real_open(path, *arguments, **options)
+
+    with Program(["/bin/cat"], stdin=subprocess.PIPE) as child, monkeypatch.context() as patch:
+        patch.setattr("builtins.open", open_unless_foreign)
+        with pytest.raises(psutil.AccessDenied):
+            psutil.Process(os.getppid()).ppid()
+        assert child.pid in children()
 
 
 def test_only_a_parent_that_replaces_workers_is_a_master(monkeypatch):

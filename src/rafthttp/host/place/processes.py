@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+import psutil
 
 from rafthttp.interpreter.fork_hooks import after_fork
 from rafthttp.interpreter.generations import generation
@@ -23,10 +24,8 @@ SUPERVISOR: Final = "RAFTHTTP_SUPERVISOR"
 _RELOADER_VARIABLES: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN")
 """The reloaders of Django and Flask set one of these to `true` for the process that serves."""
 
-# Positions in the result of `_read_stat_fields`.
-_STATE_FIELD: Final = 0
-_PARENT_FIELD: Final = 1
 _START_TIME_FIELD: Final = 19
+"""In proc_pid_stat(5), counted from the first field after the name."""
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -42,18 +41,21 @@ class Process(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, pid: int) -> Process:
         """Return the process that has this id now."""
-        return cls(pid, _read_status(pid)[1])
+        return cls(pid, _read_start_ticks(pid))
 
     def is_running(self) -> bool:
         """Return whether it exists, and is no zombie."""
         try:
-            os.kill(self.pid, 0)
+            os.kill(self.pid, 0)  # psutil takes a process that `/proc` hides for one that has ended
         except ProcessLookupError:
             return False
         except PermissionError:  # a master may run as root
             pass
-        is_zombie, started = _read_status(self.pid)
-        return not is_zombie and (started is None or self.started in (None, started))
+        with suppress(psutil.Error, OSError):
+            if psutil.Process(self.pid).status() == psutil.STATUS_ZOMBIE:
+                return False
+        started = _read_start_ticks(self.pid)
+        return started is None or self.started in (None, started)
 
     def is_older_than(self, other: Process) -> bool:
         """Return whether it is known to have begun before another process."""
@@ -62,17 +64,19 @@ class Process(msgspec.Struct, frozen=True):
         return self.started < other.started
 
 
-def _read_status(pid: int) -> tuple[bool, int | None]:
-    """Return whether a process is a zombie, and when it began."""
+def _read_start_ticks(pid: int) -> int | None:
+    """Return when a process began. psutil's `create_time` changes when the clock is set."""
     with suppress(OSError, IndexError, ValueError):
-        fields = _read_stat_fields(pid)
-        return fields[_STATE_FIELD] == b"Z", int(fields[_START_TIME_FIELD])
-    return False, None
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        return int(fields[_START_TIME_FIELD])
+    return None
 
 
-def _read_stat_fields(pid: int | str) -> list[bytes]:
-    """Return the fields of proc_pid_stat(5), from the state on."""
-    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+def _has_own_proc() -> bool:
+    """Return whether `/proc` exists, and has the process ids of this process's namespace."""
+    with suppress(OSError):
+        return os.readlink("/proc/self") == str(os.getpid())
+    return False
 
 
 class Reaction(Enum):
@@ -88,9 +92,9 @@ class Reaction(Enum):
 
 def reaction_to(pid: int, signal_number: int) -> Reaction | None:
     """Return what a process would do at a signal; None without `/proc`."""
+    if not _has_own_proc():
+        return None
     try:
-        if os.readlink("/proc/self") != str(os.getpid()):  # /proc belongs to another namespace
-            return None
         status = Path(f"/proc/{pid}/status").read_bytes()
     except OSError:
         return None
@@ -116,14 +120,13 @@ def reaction_to(pid: int, signal_number: int) -> Reaction | None:
 
 def children() -> list[int]:
     """Return the children of this process; none where the system has no `/proc`."""
-    child_pids: list[int] = []
+    if not _has_own_proc():
+        return []
     with suppress(OSError):
-        if os.readlink("/proc/self") == str(os.getpid()):  # else /proc belongs to another namespace
-            for name in filter(str.isdecimal, os.listdir("/proc")):
-                with suppress(OSError, IndexError):
-                    if int(_read_stat_fields(name)[_PARENT_FIELD]) == os.getpid():
-                        child_pids.append(int(name))
-    return child_pids
+        # psutil's `children` raises if `/proc` denies access to any other user's process.
+        processes = psutil.process_iter(["ppid"])
+        return [process.pid for process in processes if process.info["ppid"] == os.getpid()]
+    return []
 
 
 _births: Final[dict[int, tuple[float, int]]] = {}

@@ -21,6 +21,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NoReturn, cast
 
+import psutil
+
 from rafthttp.interpreter.bare_fork import fork_with_pipe
 from rafthttp.raft.errors import describe_error
 from rafthttp.raft.support.watched_sink import WatchedSink, report_progress
@@ -133,16 +135,16 @@ class ChildProcess:
 
     def _wait(self, sink: BinaryIO) -> None:
         # Polls are counted, as the clock also runs while a container or a machine is paused.
-        idle_polls, seen_ticks = 0, 0
+        idle_polls, seen_seconds = 0, 0.0
         if time.monotonic() >= self._memory_check_at:
             self._check_memory()
         while not self._poll.poll(_POLL_MILLISECONDS):
             self._check_memory()
             sink.flush()
-            is_running, ticks = _activity(self._pid)
-            is_fine = is_running or ticks != seen_ticks or self._may_be_idle()
+            is_running, used_seconds = _activity(self._pid)
+            is_fine = is_running or used_seconds != seen_seconds or self._may_be_idle()
             idle_polls = 0 if is_fine else idle_polls + 1
-            seen_ticks = ticks
+            seen_seconds = used_seconds
             if idle_polls >= _IDLE_POLLS_MAX:
                 raise StalledChildError(
                     f"the forked process {self._pid} did nothing for"
@@ -170,13 +172,15 @@ def _explain_end(pid: int) -> ChildError:
     return ChildError(f"{child} was killed, perhaps for lack of memory")
 
 
-def _activity(pid: int) -> tuple[bool, int]:
+def _activity(pid: int) -> tuple[bool, float]:
     """Return whether a process's first thread needs a processor or disk, and its processor time."""
     try:
-        fields = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-        return fields[0] in (b"R", b"D"), int(fields[11]) + int(fields[12])
-    except (OSError, IndexError):
-        return False, 0
+        process = psutil.Process(pid)
+        is_running = process.status() in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
+        threads = process.threads()
+    except (psutil.Error, OSError):
+        return False, 0.0
+    return is_running, sum(each.user_time + each.system_time for each in threads if each.id == pid)
 
 
 def _end(pid: int, pipe: int) -> None:

@@ -57,16 +57,26 @@ def replacing(path: Path) -> Generator[BinaryIO]:
         raise FileExistsError(f"{path} is not a regular file")
     if not path.parent.is_dir():
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path.parent))
+    with naming_when_whole(path) as file:
+        yield file
+        file.flush()
+        flush(file.fileno())
+    with suppress(OSError):  # not every system can flush a directory
+        flush_directory(path.parent)
+
+
+@contextmanager
+def naming_when_whole(path: Path) -> Generator[BinaryIO]:
+    """Yield a new file that only this user can read. It gets its name if the block succeeds.
+
+    The caller flushes the file in the block, and the directory after it.
+    """
     # On Windows, `mkstemp` tries billions of names in a directory that this user cannot write to.
     partial = path.with_name(f"{path.name}.{secrets.token_hex(4)}.partial")
     descriptor = open_file(partial, NEW_FILE)
     try:
         with open(descriptor, "wb") as file:
             yield file
-            file.flush()
-            flush(descriptor)
         os.replace(partial, path)
     finally:
         partial.unlink(missing_ok=True)
-    with suppress(OSError):  # not every system can flush a directory
-        flush_directory(path.parent)

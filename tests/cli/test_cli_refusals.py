@@ -16,7 +16,7 @@ MEMBERS = "--members 127.0.0.1:1,127.0.0.1:2"
         ("backup -", "a backup cannot go to stdout"),
         ("secret file --client --admin", "--admin is not allowed with --client"),
         (f"{RESTORE} {MEMBERS}", "--address must be one of --members"),
-        (f"{RESTORE} --address 127.0.0.1:1,127.0.0.1:2", "it must be one HOST:PORT"),
+        (f"{RESTORE} --address 127.0.0.1:1,127.0.0.1:2", "--address must be one HOST:PORT"),
         (f"{RESTORE} --members 127.0.0.1:port", "--members"),
     ],
 )

@@ -37,7 +37,7 @@ def test_values_arrive_unchanged_wherever_the_options_stand():
         ([*SERVE, "--in-mem"], "there is no option --in-mem; did you mean --in-memory?"),
         ([*SERVE, "--no-insecure"], "there is no option --no-insecure"),
         ([*SERVE, "-x"], "there is no option -x"),
-        ([*SERVE, "extra"], "unrecognized arguments: extra"),
+        ([*SERVE, "extra"], "too many arguments: the command takes 0"),
         ([*SERVE, "--insecure=0"], "--insecure takes no value"),
         ([*SERVE, "--path"], "--path: expected one argument"),
         ([*SERVE, "--min-quorum", "1.5"], "--min-quorum is '1.5'; it must be a whole number"),
@@ -74,7 +74,9 @@ def test_a_switch_comes_from_its_variable(monkeypatch, text, is_on):
 def test_a_wrong_variable_is_named_unless_a_flag_replaces_it(monkeypatch):
     monkeypatch.setenv("RAFTHTTP_INSECURE", "never")
     assert read("serve", *SERVE, "--insecure").insecure
-    with pytest.raises(CommandFailedError, match="RAFTHTTP_INSECURE is 'never'; it must be 1 or 0"):
+    with pytest.raises(
+        CommandFailedError, match="RAFTHTTP_INSECURE is 'never'; it must be one of 1"
+    ):
         read("serve", *SERVE)
 
 

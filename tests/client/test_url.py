@@ -66,7 +66,7 @@ def test_tls_in_the_url_uses_the_authority_of_the_environment(tmp_path, monkeypa
 
 def test_the_parts_for_adapters_are_named(caplog):
     Client("rafthttp://a:1/shop?stale=true")
-    assert "ignores /shop" in caplog.text
+    assert "ignores the /APP" in caplog.text
     assert "stale" in caplog.text
 
 

@@ -73,7 +73,7 @@ def test_each_setting_for_redis_gives_one_warning_without_its_value(monkeypatch,
     [
         ({"SECRET_KEY": None}, "set SECRET_KEY"),
         ({"CACHE_REDIS_URL": "redis://127.0.0.1:1/0"}, "still that of Redis"),
-        ({"CACHE_OPTIONS": {"members": "127.0.0.1:port"}}, "127.0.0.1:port"),
+        ({"CACHE_OPTIONS": {"members": "127.0.0.1:port"}}, "entry 1 is not HOST:PORT"),
     ],
 )
 def test_a_setting_that_cannot_work_fails_at_the_start(settings, message):

@@ -56,7 +56,7 @@ def _project():
 )
 def test_a_url_gives_its_parts_back(addresses, app, form, separator, key_file):
     url = form.format(f"rafthttp://{separator.join(addresses)}/{app}?KEY_FILE={key_file}&stale=no")
-    assert parse_location(url) == (addresses, app, {"key_file": key_file, "stale": False})
+    assert parse_location(url) == (addresses, app, {"key_file": key_file, "stale": "no"})
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,7 @@ def open_cachelib(url, **options):
 )
 def test_only_a_call_needs_the_key(open_adapter, named_by, fault, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(start_checks, "is_test_process", lambda: False)
+    start_checks._warn_once.cache_clear()  # each missing file gives the same warning
     (tmp_path / "empty").touch()
     (tmp_path / "directory").mkdir()
     key_file = str(tmp_path / fault)
@@ -47,6 +48,7 @@ def test_only_a_call_needs_the_key(open_adapter, named_by, fault, tmp_path, monk
         monkeypatch.setenv(named_by, key_file)
     open_adapter(url, **options)
     adapter = open_adapter(url, **options)
-    assert caplog.text.count(key_file) == 1
-    with pytest.raises(ConfigError, match=fault):
+    assert caplog.text.count("raft-http has no key") == 1
+    assert (key_file in caplog.text) == (fault != "missing")
+    with pytest.raises(ConfigError, match="No such file" if fault == "missing" else fault):
         adapter.get("a")

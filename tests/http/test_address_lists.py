@@ -1,10 +1,9 @@
-"""A list of addresses is read as people write it, or the error quotes the wrong entry."""
+"""A list of addresses is read as people write it, or the error names the wrong entry."""
 
 from __future__ import annotations
 
 import json
 import random
-import re
 
 import pytest
 
@@ -50,28 +49,40 @@ def test_every_way_to_write_a_list_gives_the_same_addresses() -> None:
 
 
 @pytest.mark.parametrize(
-    "entry",
+    ("entry", "cause"),
     [
-        "a",
-        "a:0",
-        "a:65536",
-        "a:x",
-        "::1:80",
-        "ftp://a:1",
-        "0.0.0.0:1",
-        "http://a:1/raft",
-        "a:1?b",
-        "b:2",
+        ("a", "no port"),
+        ("a:0", "no port"),
+        ("a:65536", "no port"),
+        ("a:x", "no port"),
+        ("::1:80", "needs brackets"),
+        ("a+b:1", "neither a name nor an IP address"),
+        ("ftp://a:1", "another scheme"),
+        ("0.0.0.0:1", "names no host"),
+        ("http://a:1/raft", "pass the path"),
+        ("http://me:word@a:1", "without a login"),
+        ("a:1?b", "more than an address"),
     ],
 )
-def test_the_error_quotes_the_entry(entry: str) -> None:
-    with pytest.raises(ConfigError, match=re.escape(repr(entry))):
-        parse_members(f"b:2, {entry}", None)
+def test_the_error_names_the_setting_the_position_and_the_cause(entry: str, cause: str) -> None:
+    with pytest.raises(ConfigError, match=f"^RAFTHTTP_MEMBERS: entry 2.*{cause}"):
+        NodeSettings().with_environment({"RAFTHTTP_MEMBERS": f"b:2, {entry}"})
 
 
-def test_the_error_shows_no_password() -> None:
-    with pytest.raises(ConfigError, match=re.escape("'http://...@a:1' has more than an address")):
-        parse_members("http://me:hunter2@a:1", None)
+def test_an_address_that_occurs_twice_is_named() -> None:
+    with pytest.raises(ConfigError, match="twice: 'b:2'"):
+        parse_members("b:2, b:2", None)
+
+
+@pytest.mark.parametrize("separator", ",; /#?")
+def test_the_start_of_a_password_does_not_pass_for_a_port(separator: str) -> None:
+    with pytest.raises(ConfigError, match="percent-encode the password"):
+        parse_urls(f"http://ann:12{separator}ab@a:1", "--url", "http")
+
+
+def test_each_url_may_have_a_login() -> None:
+    urls = parse_urls("http://me:x%2C@a:1,http://me:y@b:1", "--url")
+    assert [(url.user, url.address) for url in urls] == [("me:x%2C@", "a:1"), ("me:y@", "b:1")]
 
 
 def test_unset_variables_do_not_make_a_node_run_alone() -> None:
@@ -91,8 +102,8 @@ def test_a_url_keeps_its_scheme_and_path() -> None:
     [
         ("a:1, #b:1, c:1", "hides all later entries"),
         ("a:1 # b:1 c:1", "hides all later entries"),
-        ("n1=a:1,n2=b:1", "write only 'a:1'"),
-        ("n1=http://a:1", "write only 'http://a:1'"),
+        ("n1=a:1,n2=b:1", "entry 1 has the form NAME=VALUE"),
+        ("n1=http://a:1", "write only HOST:PORT"),
     ],
 )
 def test_a_list_that_may_mean_something_else_is_refused(text, remedy):
@@ -105,21 +116,8 @@ def test_a_comment_may_name_one_address():
 
 
 def test_a_list_with_both_schemes_is_refused():
-    with pytest.raises(ConfigError, match="'http://a:1' and 'https://b:1'"):
+    with pytest.raises(ConfigError, match="http:// in entry 1 and https:// in entry 3"):
         names_tls("http://a:1, c:1, https://b:1", "members")
-
-
-@pytest.mark.parametrize("scheme", ["http://", ""])
-def test_an_error_hides_a_password_that_has_a_slash(scheme):
-    with pytest.raises(ConfigError) as refused:
-        parse_addresses(f"{scheme}user:hidden/x@a:1", "members")
-    assert "hidden" not in str(refused.value)
-
-
-def test_a_password_is_not_taken_for_an_address_with_a_name():
-    with pytest.raises(ConfigError, match="remove it") as raised:
-        parse_addresses("a:1,password=hunter2,ssl=True", "members")
-    assert "hunter2" not in str(raised.value)
 
 
 def test_the_url_that_a_member_prints_is_a_list_of_members() -> None:

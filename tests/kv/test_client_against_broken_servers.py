@@ -242,12 +242,12 @@ def test_a_url_is_needed(urls: str | list[str]) -> None:
 
 @pytest.mark.parametrize("text", ["ftp://h:1", "http://", "http://h:99999", "http://[h"])
 def test_an_invalid_url_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"is not http\[s\]://HOST:PORT"):
+    with pytest.raises(ValueError, match=r"urls: entry 1 is not .*http\[s\]://HOST:PORT"):
         KVClient([text])
 
 
 @pytest.mark.parametrize(
-    "text", ["127.0.0.1:1?tls=true", "http://127.0.0.1:1/app?ssl=true", "http://me:1234?ab@h:1"]
+    "text", ["127.0.0.1:1?tls=true", "http://127.0.0.1:1/app?ssl=true", "http://me:1234@h:1?ab"]
 )
 def test_a_url_with_an_option_is_refused_and_not_shown(text: str) -> None:
     with pytest.raises(ValueError, match="for TLS, write https://HOST:PORT") as raised:

@@ -471,7 +471,7 @@ async def test_settings_come_from_the_environment_when_the_node_starts(
         ("n1", "h:1", {"timeout": float("nan")}, "timeout"),
         ("n1", "h:1", {"config": Config(ServerID("n2"))}, "local_id"),
         ("n1", "h:1", {"config": Config(ServerID("n1"), heartbeat_timeout=-1)}, "heartbeat"),
-        ("n1", "h:1", {"members": "h:1, other"}, "'other' is not HOST:PORT"),
+        ("n1", "h:1", {"members": "h:1, other"}, "members: entry 2 is not HOST:PORT"),
         ("n1", "h:1", {"members": ["h:1", "h"]}, "HOST:PORT"),
     ],
 )

@@ -21,7 +21,7 @@ class Count(StateMachine):
     [
         ({"timeout": 0}, "timeout is 0.*above 0"),
         ({"address": ",".join(MEMBERS)}, "it must be this node's address alone"),
-        ({"members": [MEMBERS[0], 8000]}, "members: 8000 is not a text"),
+        ({"members": [MEMBERS[0], 8000]}, "members: entry 2 is not a text"),
         ({"members": MEMBERS, "data_dir": "data"}, "needs its own address"),
         ({"members": MEMBERS, "address": MEMBERS[0]}, "needs a directory for its data"),
     ],

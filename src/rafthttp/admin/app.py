@@ -54,7 +54,7 @@ def admin_app(
     """
     if isinstance(token, str):
         token = Tokens({token: ""}) if token else None
-    networks = parse_networks(allow) if allow else ()
+    networks = parse_networks(allow, "allow") if allow else ()
     # An empty list is rather what an unset variable has left than a decision.
     if token is None and not networks and allow != ():
         raise ConfigError(

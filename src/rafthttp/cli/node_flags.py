@@ -9,21 +9,12 @@ from argparse import Namespace
 from collections.abc import Collection
 from typing import Final
 
-from rafthttp.cli.options import (
-    add_path,
-    add_timeout,
-    number,
-    one_of,
-    read_tls,
-    seconds,
-    size_bytes,
-    word,
-)
+from rafthttp.cli.options import add_path, add_timeout, number, one_of, read_tls, word
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
 from rafthttp.http import TLSFiles
 from rafthttp.node.options import NodeOptions
-from rafthttp.raft.support.inputs import parse_choice
+from rafthttp.raft.support.inputs import parse_choice, parse_duration, parse_size
 
 _DEFAULT: Final = NodeOptions()
 
@@ -82,18 +73,18 @@ def _add_log_flags(parser: Parser) -> None:
 def _add_autopilot_flags(parser: Parser) -> None:
     text = "how long a new member must be healthy before it gets its vote"
     default = _DEFAULT.server_stabilization_time
-    parser.option("--server-stabilization-time", "DURATION", text, seconds, default)
+    parser.option("--server-stabilization-time", "DURATION", text, parse_duration, default)
     parser.switch("--cleanup-dead-servers", "remove dead members from the cluster")
     text = "a member that is silent for this long is dead"
     default = _DEFAULT.dead_server_last_contact_threshold
-    parser.option("--dead-server-last-contact-threshold", "DURATION", text, seconds, default)
+    parser.option("--dead-server-last-contact-threshold", "DURATION", text, parse_duration, default)
     text = "keep at least this many voters"
     parser.option("--min-quorum", "COUNT", text, number, _DEFAULT.min_quorum)
     text = "let only this many members vote, such as 3 or 5; without it, all vote"
     parser.option("--voters", "COUNT", text, number)
     text = "with --voters, how long a voter must be unhealthy before another member takes its vote"
     default = _DEFAULT.voter_replacement_time
-    parser.option("--voter-replacement-time", "DURATION", text, seconds, default)
+    parser.option("--voter-replacement-time", "DURATION", text, parse_duration, default)
 
 
 def _add_disk_flags(parser: Parser) -> None:
@@ -101,13 +92,15 @@ def _add_disk_flags(parser: Parser) -> None:
     parser.option("--snapshot-threshold", "COUNT", text, number, _DEFAULT.snapshot_threshold)
     text = "take a snapshot after this many bytes of writes"
     default = _DEFAULT.snapshot_threshold_bytes
-    parser.option("--snapshot-threshold-bytes", "SIZE", text, size_bytes, default)
+    parser.option("--snapshot-threshold-bytes", "SIZE", text, parse_size, default)
     text = "the time between checks whether a snapshot is due"
-    parser.option("--snapshot-interval", "DURATION", text, seconds, _DEFAULT.snapshot_interval)
+    parser.option(
+        "--snapshot-interval", "DURATION", text, parse_duration, _DEFAULT.snapshot_interval
+    )
     text = "log entries kept after a snapshot, for members that lag"
     parser.option("--trailing-logs", "COUNT", text, number, _DEFAULT.trailing_logs)
     text = "how long a leader goes on while its disk hangs"
-    parser.option("--disk-timeout", "DURATION", text, seconds, _DEFAULT.disk_timeout)
+    parser.option("--disk-timeout", "DURATION", text, parse_duration, _DEFAULT.disk_timeout)
 
 
 def refuse_node_flags(options: Namespace) -> None:

@@ -13,38 +13,20 @@ from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser, Reader
 from rafthttp.http import TLSFiles, Tokens
 from rafthttp.http.address_lists import parse_urls
-from rafthttp.http.passwords import quoted
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import (
     parse_choice,
     parse_duration,
     parse_file_path,
-    parse_size,
     unquoted,
 )
 
 DEFAULT_URL: Final = "http://127.0.0.1:8101"
 
 
-def seconds(text: str, name: str) -> float:
-    """Read a duration. The command checks the range of a plain number."""
-    try:
-        return float(text)
-    except ValueError:
-        return parse_duration(text, name)
-
-
-def size_bytes(text: str, name: str) -> int:
-    """Read a size. The command checks the range of a plain number."""
-    try:
-        return int(text)
-    except ValueError:
-        return parse_size(text, name)
-
-
-def file_path(text: str, _name: str) -> Path:
+def file_path(text: str, name: str) -> Path:
     """Read the path of a file or directory."""
-    return parse_file_path(text)
+    return parse_file_path(text, name)
 
 
 def word(text: str, _name: str) -> str:
@@ -95,7 +77,7 @@ def add_path(parser: Parser) -> None:
 
 def add_timeout(parser: Parser, default: float, use: str = "for an answer") -> None:
     """Add `--timeout`."""
-    parser.option("--timeout", "DURATION", f"how long to wait {use}", seconds, default)
+    parser.option("--timeout", "DURATION", f"how long to wait {use}", parse_duration, default)
 
 
 def add_tls(parser: Parser) -> None:
@@ -150,7 +132,7 @@ def one_address(text: str, name: str) -> str:
         raise CommandFailedError(str(error), ExitCode.USAGE) from None
     if len(urls) != 1 or urls[0].path or urls[0].user:
         raise CommandFailedError(
-            f"{name} is {quoted(text)}; it must be one HOST:PORT", ExitCode.USAGE
+            f"{name} must be one HOST:PORT, without a login or a path", ExitCode.USAGE
         )
     return urls[0].address
 

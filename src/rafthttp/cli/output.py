@@ -10,25 +10,19 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
-from contextvars import ContextVar
 from enum import IntEnum
 from typing import Final
 
 from rafthttp import RaftHttpError
 from rafthttp.features.text import size_text
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.secret_forms import hide_secrets
 from rafthttp.system import HAS_ESCAPE_SEQUENCES
 
 _WIDTH: Final = 24
 _DRAW_SECONDS: Final = 0.1
 _CLEAR_LINE: Final = "\r\x1b[K" if HAS_ESCAPE_SEQUENCES else f"\r{' ' * 79}\r"
-
-
-ARGUMENTS: Final[ContextVar[Sequence[str]]] = ContextVar("arguments")
-"""The command line that runs. An error hides those of its words that look like secrets."""
 
 
 class ExitCode(IntEnum):
@@ -50,7 +44,7 @@ class CommandFailedError(RaftHttpError):
     """
 
     def __init__(self, text: str, code: int = ExitCode.FAILED) -> None:
-        super().__init__(_hide_given_secrets(text))
+        super().__init__(text)
         self.code = code
 
 
@@ -58,13 +52,9 @@ class AccessRefusedError(CommandFailedError):
     """A member does not accept the secret or the token, so waiting does not help."""
 
 
-def _hide_given_secrets(text: str) -> str:
-    return hide_secrets(text, "\n".join([*ARGUMENTS.get(sys.argv), *os.environ.values()]))
-
-
 def print_error(text: str) -> None:
     """Print an error as one line on stderr. Spaces within its lines stay, as in a quoted key."""
-    pieces = [piece.strip() for piece in re.split(r"[^\S ]+", _hide_given_secrets(text))]
+    pieces = [piece.strip() for piece in re.split(r"[^\S ]+", text)]
     line = one_line(" ".join(filter(None, pieces))) or "unknown error"
     print(f"rafthttp: {line}", file=sys.stderr)  # noqa: T201 - the command line's output
 

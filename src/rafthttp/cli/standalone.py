@@ -143,14 +143,10 @@ def _default_data_dir(port: int) -> Path:
     remedy = f"Give --data-dir DIR or RAFTHTTP_DATA_DIR. Or {STATE_REMEDY}"
     try:
         parent = state_directory()
-    except ConfigError:
-        parent = None
-    if parent is None or not parent.is_absolute():
-        raise CommandFailedError(
-            "this user has no home directory for the data, or XDG_STATE_HOME is relative."
-            f" {remedy}",
-            ExitCode.USAGE,
-        )
+    except ConfigError as error:
+        raise CommandFailedError(f"{error}. {remedy}", ExitCode.USAGE) from None
+    if not parent.is_absolute():
+        raise CommandFailedError(f"HOME or XDG_STATE_HOME is relative. {remedy}", ExitCode.USAGE)
     directory = parent / f"member-{port}"
     existing = next(path for path in (directory, *directory.parents) if os.path.exists(path))
     if not (existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)):

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from rafthttp.cli.options import read_tls
 from rafthttp.cli.output import CommandFailedError, ExitCode, note
 from rafthttp.http import TLSFiles
-from rafthttp.http.address_lists import Url, parse_urls, split_list, split_members
+from rafthttp.http.address_lists import Url, parse_urls, split_members
 from rafthttp.http.cluster_url import (
     Location,
     is_cluster_url,
@@ -20,6 +20,7 @@ from rafthttp.http.cluster_url import (
 )
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import split_list
 
 
 class MemberTarget(NamedTuple):

@@ -37,7 +37,7 @@ def read_url(url: Sequence[str]) -> UrlArguments:
     members, app, options = parse_location(url)
     refuse_lost_encryption(options)
     if app:
-        _log.warning("a client ignores /%s in its URL: only adapters add it to their names", app)
+        _log.warning("a client ignores the /APP in its URL: only adapters add it to their names")
     if ignored := [name for name in options if name not in _OPTIONS]:
         _log.warning("a client ignores these options in its URL: %.200r", ignored)
     return UrlArguments(

@@ -102,7 +102,7 @@ class Cache(BaseCache):
         self._signer = _create_signer(secret_key, secret_key_fallbacks)
         self._name = namespace
         self.key_prefix = key_prefix or ""
-        self._cluster = cluster_for(settings.members, **settings.connection)
+        self._cluster = cluster_for(settings.members, "cachelib", **settings.connection)
         self._keys = self._cluster.blocking.namespace(
             namespace, size_max=size_max, local_reads=local_reads, refresh_after=refresh_after
         )

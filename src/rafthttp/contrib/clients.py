@@ -286,13 +286,16 @@ _shared: Final[list[AdapterCluster]] = []
 """The clusters in use. They are in a list, because an option may have no hash."""
 
 
-def cluster_for(members: str | Sequence[str] | None, **options: Any) -> AdapterCluster:
+def cluster_for(
+    members: str | Sequence[str] | None, adapter: str = "an adapter", /, **options: Any
+) -> AdapterCluster:
     """Return the cluster for an adapter's settings. Equal settings share their connections.
 
     Nothing is connected before the first call. A key that cannot be read gives a warning.
 
     Args:
         members: The addresses, as a list or as one text. Without any, see `members.py`.
+        adapter: The warning calls the adapter by this name.
         options: `options.py` lists and checks them.
 
     Raises:
@@ -305,7 +308,7 @@ def cluster_for(members: str | Sequence[str] | None, **options: Any) -> AdapterC
             return cluster
     cluster = AdapterCluster(connection)
     _shared.append(cluster)
-    warn_of_missing_key(connection)
+    warn_of_missing_key(connection, adapter)
     return cluster
 
 

@@ -22,7 +22,6 @@ from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
@@ -63,20 +62,17 @@ class _Base:
             uri = f"rafthttp+memory://{rest}" if "+memory" in scheme else f"rafthttp://{rest}"
         members, app, options, connection = read_settings("limits", uri, options, _OPTIONS)
         super().__init__()
-        wrap_exceptions = options.get("wrap_exceptions", False)
-        if isinstance(wrap_exceptions, str):
-            wrap_exceptions = parse_switch(wrap_exceptions, "wrap_exceptions")
-        self.wrap_exceptions = bool(wrap_exceptions)
+        self.wrap_exceptions = bool(options.get("wrap_exceptions"))
         namespace = qualify_name(options.get("namespace", "limits"), app)
         self._requests = CacheRequests.of(namespace, options.get("size_max"))
         if "+memory://" in (uri or "").lower():
             self._cluster = cluster_in_memory()
             self._checks = self._cluster
             return
-        self._cluster = cluster_for(members, **connection)
+        self._cluster = cluster_for(members, "limits", **connection)
         arguments = dict(self._cluster.options.client_arguments)
         arguments["timeout"] = min(arguments.get("timeout", _CHECK_SECONDS), _CHECK_SECONDS)
-        self._checks = cluster_for(members, **arguments)
+        self._checks = cluster_for(members, "limits", **arguments)
 
     @property
     def base_exceptions(self) -> type[Exception]:

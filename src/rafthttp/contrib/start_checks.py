@@ -10,7 +10,7 @@ from typing import Final
 from rafthttp.contrib.options import ConnectionOptions
 from rafthttp.host.guesses.runners import is_test_process
 from rafthttp.http.address_lists import parse_addresses
-from rafthttp.http.security.secret_files import read_lines
+from rafthttp.http.security.secret_files import KEY_FILE, read_lines
 from rafthttp.raft.errors import ConfigError
 
 _log: Final = logging.getLogger("rafthttp.contrib")
@@ -23,24 +23,25 @@ def check_addresses(options: ConnectionOptions) -> None:
 
 def find_key_error(options: ConnectionOptions) -> ConfigError | None:
     """Return the error of reading the key file that an option or a variable names, if any."""
-    key_file = (
-        options.client_arguments.get("key_file")
-        or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE")
-        or os.environ.get("RAFTHTTP_SECRET_FILE")
+    key_file = options.client_arguments.get("key_file") or os.environ.get(
+        "RAFTHTTP_CLIENT_KEY_FILE"
     )
     try:
         if key_file:
-            read_lines(key_file)
+            read_lines(key_file, KEY_FILE)
+        elif secret_file := os.environ.get("RAFTHTTP_SECRET_FILE"):
+            read_lines(secret_file)
     except ConfigError as error:
         # Tests may have production's settings without its key.
         return None if is_test_process() else error
     return None
 
 
-def warn_of_missing_key(options: ConnectionOptions) -> None:
+def warn_of_missing_key(options: ConnectionOptions, adapter: str) -> None:
     """Warn if the key cannot be read. A build step or a migration must run without it."""
     if (error := find_key_error(options)) is not None:
-        _warn_once(str(error))
+        # The error does not quote a missing path, so the name tells the adapters' options apart.
+        _warn_once(f"{adapter}: {error}" if "key_file" in options.client_arguments else str(error))
 
 
 @cache  # under ASGI, Django creates a cache for each request

@@ -1,7 +1,7 @@
 """Read lists of addresses as people write them, for `Node`, `Client` and the command line.
 
-A list is one text or several. Commas, semicolons, spaces or line ends separate its entries. Quotes,
-comments, and the brackets and dashes of a list in JSON or YAML do not count.
+An error names the setting and the entry's position. It never quotes an entry, which may be a
+password or a piece of one.
 """
 
 from __future__ import annotations
@@ -12,11 +12,10 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
-from rafthttp.http.passwords import SECRET_NAME, mark_password_pieces, quoted, without_secrets
 from rafthttp.http.validation import parse_address
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import unquoted
+from rafthttp.raft.support.inputs import split_list
 from rafthttp.raft.types import ServerAddress
 
 MEMBERS_MAX: Final = 64
@@ -25,6 +24,8 @@ MEMBERS_MAX: Final = 64
 
 _PORTS: Final = {"http": 80, "https": 443}
 _CLUSTER_SCHEME: Final = re.compile(r"^rafthttp://", re.IGNORECASE)
+_HOST: Final = re.compile(r"[\w.:%-]+")
+_WRONG_HOST: Final = "its host is neither a name nor an IP address; an IPv6 address needs brackets"
 _TLS_OPTION: Final = "?tls=true"
 
 
@@ -49,32 +50,6 @@ class Url(NamedTuple):
 
 
 @hides_variables
-def split_list(texts: str | Iterable[str], name: str) -> list[str]:
-    """Return the entries of a list, unchecked. `name` is the setting's name in messages.
-
-    An entry that may be a piece of a password is a `Secret`, which `quoted` does not show.
-
-    Raises:
-        ConfigError: An item is no text; or all entries are empty, as unset variables leave them.
-    """
-    items = [texts] if isinstance(texts, str | bytes) else list(texts)
-    entries: list[str] = []
-    for item in items:
-        if not isinstance(item, str):
-            raise ConfigError(f"{name}: {without_secrets(repr(item)):.100} is not a text")
-        text = unquoted("\n".join(_uncommented(line, name) for line in unquoted(item).splitlines()))
-        # The brackets of an IPv6 address stay.
-        if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
-            text = text[1:-1]
-        pieces = [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
-        entries += map(Secret, pieces) if isinstance(item, Secret) else pieces
-    if not entries and (len(items) > 1 or any("," in item and "#" not in item for item in items)):
-        shown = without_secrets(repr(texts))
-        raise ConfigError(f"{name}: {shown:.100} has only empty entries; is a variable not set?")
-    return mark_password_pieces(entries, ",".join(items))
-
-
-@hides_variables
 def split_members(texts: str | Iterable[str], name: str) -> list[str]:
     """Return the entries of a list of members, which may be the URL that `rafthttp member` prints.
 
@@ -90,24 +65,11 @@ def split_members(texts: str | Iterable[str], name: str) -> list[str]:
     return [_with_scheme(entry, scheme) for entry in entries]
 
 
-@hides_variables
 def _with_scheme(entry: str, scheme: str) -> str:
     address = _CLUSTER_SCHEME.sub("", entry)
     if scheme:
         address = address.removesuffix(_TLS_OPTION)
-    text = address if "://" in address else scheme + address
-    return Secret(text) if isinstance(entry, Secret) else text
-
-
-def _uncommented(line: str, name: str) -> str:
-    """Return a line without its comment. Refuse one that may hide more than was meant."""
-    text, *comment = re.split(r"(?<!\S)#", line, maxsplit=1)
-    if comment and text.strip() and re.search(r"\S:\d+/?[\s,;\"']+\S+:\d", comment[0]):
-        raise ConfigError(
-            f"{name}: the # in {quoted(line)} hides all later entries. Delete the entry that is"
-            " not wanted, or write one entry a line"
-        )
-    return text
+    return address if "://" in address else scheme + address
 
 
 @hides_variables
@@ -120,27 +82,48 @@ def parse_urls(texts: str | Iterable[str], name: str, default_scheme: str = "") 
         default_scheme: For entries without a scheme. Without it, such an entry needs a port.
 
     Raises:
-        ConfigError: An entry is malformed; the message quotes it.
+        ConfigError: An entry is malformed.
     """
-    return [_parse_url(entry, name, default_scheme) for entry in split_list(texts, name)]
+    urls = []
+    for position, entry in enumerate(split_list(texts, name), 1):
+        place = f"{name}: entry {position}"
+        url = _parse_url(entry, place, default_scheme)
+        # In `ann:12/ab@host` and `ann:12,ab@host`, the start of a login would pass for a server.
+        may_continue_login = url.user and position > 1 and "://" not in entry
+        if may_continue_login or entry.count("@") > url.user.count("@"):
+            raise ConfigError(
+                f"{place} has an @ that may end a password. Begin a URL that has a login with"
+                " http[s]://, and percent-encode the password, and an @ in the path"
+            )
+        urls.append(url)
+    return urls
 
 
-def _parse_url(entry: str, name: str, default_scheme: str) -> Url:
+def _parse_url(entry: str, place: str, default_scheme: str) -> Url:
+    """Read one entry. `place` names the setting and the entry's position in messages."""
+
+    def refusal(reason: str) -> ConfigError:
+        return ConfigError(f"{place} is not HOST:PORT or http[s]://HOST:PORT: {reason}")
+
     try:
         parts = urlsplit(entry if "://" in entry else f"//{entry}", default_scheme)
-        user, at, address = parts.netloc.rpartition("@")
+        host = (parts.hostname or "").encode("idna").decode()
+    except ValueError:  # its text quotes the entry
+        raise refusal(_WRONG_HOST) from None
+    if parts.scheme and parts.scheme not in _PORTS:
+        raise refusal("it has another scheme")
+    if not _HOST.fullmatch(host) or not entry.isprintable():
+        raise refusal(_WRONG_HOST)
+    try:
         port = _PORTS.get(parts.scheme) if parts.port is None else parts.port
-        is_http = not parts.scheme or parts.scheme in _PORTS
-        if is_http and parts.hostname and port and entry.isprintable():
-            if parts.port is None:
-                address = f"{address.removesuffix(':')}:{port}"
-            return Url(parts.scheme, address, parts.path.rstrip("/"), Secret(user + at))
     except ValueError:
-        pass
-    raise ConfigError(
-        f"{name}: {quoted(entry)} is not HOST:PORT or http[s]://HOST:PORT with a port from 1 to"
-        " 65535; an IPv6 address needs brackets"
-    )
+        port = None
+    if not port:
+        raise refusal("it has no port from 1 to 65535, or it is an IPv6 address without brackets")
+    user, at, address = parts.netloc.rpartition("@")
+    if parts.port is None:
+        address = f"{address.removesuffix(':')}:{port}"
+    return Url(parts.scheme, address, parts.path.rstrip("/"), Secret(user + at))
 
 
 @hides_variables
@@ -148,29 +131,26 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
     """Read a list of members' addresses, and keep its order. See `names_tls` for the scheme.
 
     Raises:
-        ConfigError: An entry is malformed, or has more than an address; the message quotes it.
+        ConfigError: An entry is malformed, or has more than an address.
     """
     addresses = []
-    for entry in split_members(texts, name):
-        if named := re.fullmatch(r"[\w.-]+=(.+)", entry):
-            if isinstance(entry, Secret) or SECRET_NAME.search(entry):
-                raise ConfigError(f"{name}: {quoted(entry)} is not HOST:PORT; remove it")
+    for position, entry in enumerate(split_members(texts, name), 1):
+        place = f"{name}: entry {position}"
+        if re.fullmatch(r"[\w.-]+=.+", entry):
             raise ConfigError(
-                f"{name}: {quoted(entry)} has a name; write only {quoted(named[1])}, and give"
-                " each member its name by RAFTHTTP_ID"
+                f"{place} has the form NAME=VALUE; write only HOST:PORT, and give each member its"
+                " name by RAFTHTTP_ID"
             )
-        url = _parse_url(entry, name, "")
+        url = _parse_url(entry, place, "")
         if url.path or url.user or "?" in entry or "#" in entry:
-            may_be_password = isinstance(entry, Secret) or entry.count("@") > url.user.count("@")
-            address = "HOST:PORT" if may_be_password else url.address
             raise ConfigError(
-                f"{name}: {quoted(entry)} has more than an address; write {address}"
+                f"{place} has more than an address; write HOST:PORT, without a login or options"
                 + (", and pass the path of the endpoint as path=" if url.path else "")
             )
         try:
             addresses.append(parse_address(url.address))
         except ValueError as error:
-            raise ConfigError(f"{name}: {quoted(entry)}: {error}") from None
+            raise ConfigError(f"{place}: {error}") from None
     return addresses
 
 
@@ -181,12 +161,13 @@ def names_tls(texts: str | Iterable[str], name: str) -> bool:
     Raises:
         ConfigError: An entry is malformed, or another one begins with `http://`.
     """
-    example = {url.scheme: quoted(str(url)) for url in parse_urls(split_members(texts, name), name)}
-    if "http" in example and "https" in example:
+    schemes = [url.scheme for url in parse_urls(split_members(texts, name), name)]
+    if "http" in schemes and "https" in schemes:
         raise ConfigError(
-            f"{name} has both {example['http']} and {example['https']}; use TLS for all, or none"
+            f"{name} has both http:// in entry {schemes.index('http') + 1} and https:// in entry"
+            f" {schemes.index('https') + 1}; use TLS for all, or none"
         )
-    return "https" in example
+    return "https" in schemes
 
 
 def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:
@@ -206,22 +187,23 @@ def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:
 
 @hides_variables
 def parse_members(
-    members: str | Iterable[str], own: ServerAddress | None
+    members: str | Iterable[str], own: ServerAddress | None, name: str = "members"
 ) -> tuple[ServerAddress, ...]:
     """Check the list of members that an application passes to `Node`; it may be empty.
 
     Args:
         members: The list.
         own: The node's own address, if it is known yet.
+        name: The setting's name in messages.
 
     Raises:
         ConfigError: An address is malformed or occurs twice, or the node's own is missing.
     """
-    addresses = parse_addresses(members, "members")
+    addresses = parse_addresses(members, name)
     try:
         parsed = sorted_members(addresses)
     except ValueError as error:
-        raise ConfigError(f"members: {error}") from None
+        raise ConfigError(f"{name}: {error}") from None
     if parsed and own is not None and own not in parsed:
         raise ConfigError(
             f"the list of members lacks this node's own address {own}: {', '.join(parsed)}."

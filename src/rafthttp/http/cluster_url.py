@@ -11,12 +11,12 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
-from rafthttp.http.address_lists import parse_addresses, split_list
-from rafthttp.http.passwords import login_pieces
+from rafthttp.http.address_lists import parse_addresses
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.interpreter.secrecy import hides_variables
+from rafthttp.http.validation import parse_path
+from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.inputs import OFF_WORDS, parse_duration, parse_switch, split_list
 
 _SCHEME: Final = re.compile(r"(async\+)?rafthttp(\+memory)?://", re.IGNORECASE)
 _ENTRY: Final = re.compile(r"(?P<member>[^/#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
@@ -27,8 +27,8 @@ _LOGIN: Final = re.compile(r"(^|://)([^=]*|[^?]*)@|@[\w.:\[\]-]+:\d")
 _SECRET_OPTION: Final = re.compile(r"[\W_](password|pwd|secret|token|keys?)=", re.IGNORECASE)
 _TLS_OPTION: Final = re.compile(r"(^|_)ssl|^tls.|_tls|^(is_)?secure$", re.IGNORECASE)
 """Other libraries turn on TLS with such options. `tls` itself is that of raft-http."""
-_SWITCHES: Final = ("stale", "local_reads", "ignore_exceptions", "wrap_exceptions")
-"""These options are True or False, which a URL can only give as text."""
+SWITCH_OPTIONS: Final = ("stale", "local_reads", "ignore_exceptions", "wrap_exceptions")
+"""These options are True or False, which a URL or a variable gives as text."""
 
 
 class Location(NamedTuple):
@@ -72,7 +72,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
     """Read a URL, a list of URLs of one cluster, or a list of addresses.
 
     Raises:
-        ConfigError: A URL is not valid. The message shows neither its login nor its query.
+        ConfigError: A URL is not valid. The message does not quote it.
     """
     refuse_redis_url(location)
     entries = split_list(location or (), "members")
@@ -84,16 +84,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
         )
     if not location or not is_cluster_url(location):
         return Location(entries, "", {})
-    text = location if isinstance(location, str) else ";".join(location)
-    try:
-        return _parse_cluster_url(text)
-    except ConfigError:
-        if "@" not in text or not login_pieces(text):
-            raise
-    raise ConfigError(
-        "the URL is not valid, and is not shown because its @ may end a password. Write"
-        " rafthttp://[HOST:PORT/,...][/APP][?option=value], without a user or a password"
-    )
+    return _parse_cluster_url(location if isinstance(location, str) else ";".join(location))
 
 
 def _parse_cluster_url(text: str) -> Location:
@@ -102,19 +93,20 @@ def _parse_cluster_url(text: str) -> Location:
     options = _parse_query("&".join(_QUERY.findall(text)))
     members = []
     apps = set()
-    for entry in split_list(_QUERY.sub("", text), "the URL"):
+    for position, entry in enumerate(split_list(_QUERY.sub("", text), "the URL"), 1):
         parts = _ENTRY.fullmatch(_SCHEME.sub("", entry, count=1))
         if parts is None:
             raise ConfigError(
-                f"the URL has {entry!r:.200}; write rafthttp://[HOST:PORT/,...][/APP], where APP"
-                " has up to 64 letters, digits, dots, dashes and underscores"
+                f"the URL: entry {position} has another form than"
+                " rafthttp://[HOST:PORT/,...][/APP], where APP has up to 64 letters, digits, dots,"
+                " dashes and underscores"
             )
         if parts["member"]:
             members.append(parts["member"])
         if parts["app"]:
             apps.add(parts["app"])
     if len(apps) > 1:
-        raise ConfigError(f"the URL names several applications: {', '.join(sorted(apps))}")
+        raise ConfigError("the URL names several applications; end it with only one /APP")
     if "+memory://" not in text.lower():  # that storage for tests ignores the addresses
         parse_addresses(members, "the URL")
     return Location(list(dict.fromkeys(members)), "".join(apps), options)
@@ -122,10 +114,25 @@ def _parse_cluster_url(text: str) -> Location:
 
 def _parse_query(query: str) -> dict[str, Any]:
     """Return the options in a URL's query, with their names in lower case."""
+    for position, option in enumerate(filter(None, query.split("&")), 1):
+        if "=" not in option:
+            raise ConfigError(f"the URL: option {position} is not NAME=VALUE")
     pairs = [(name.lower(), text) for name, text in parse_qsl(query, keep_blank_values=True)]
+    for name, text in pairs:
+        _check_option(name, Secret(text))
     if len({parse_switch(text, name) for name, text in pairs if name == "tls"}) > 1:
         raise ConfigError("the URL has both tls=true and tls=false; keep only one")
-    return {name: parse_switch(text, name) if name in _SWITCHES else text for name, text in pairs}
+    return dict(pairs)
+
+
+def _check_option(name: str, text: Secret) -> None:
+    """Refuse a wrong value here, because the errors of its later readers would quote it."""
+    if name == "tls" or name in SWITCH_OPTIONS:
+        parse_switch(text, f"the URL's option {name}")
+    elif name in ("timeout", "call_timeout"):
+        parse_duration(text, f"the URL's option {name}")
+    elif name == "path":
+        parse_path(text)
 
 
 def refuse_lost_encryption(options: Mapping[str, Any]) -> None:
@@ -144,7 +151,7 @@ def list_set_options(options: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
             continue  # redis-py ignores it, too
         if str(name).lower().endswith("_kwargs") and isinstance(value, Mapping):
             yield from list_set_options(value)
-        elif value and str(value).lower() not in ("false", "0", "no", "off"):
+        elif value and str(value).lower() not in OFF_WORDS:
             yield str(name), value
 
 

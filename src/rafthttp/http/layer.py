@@ -20,7 +20,6 @@ from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.own_endpoint import OwnEndpoint
 from rafthttp.http.outgoing.requests import INTRODUCTION_SIZE_BYTES_MAX, MemberClient, seconds_until
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
-from rafthttp.http.passwords import quoted, without_login
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import QUERY
@@ -28,7 +27,7 @@ from rafthttp.http.streams.carriers import CARRIERS, CarrierMemory, OwnStream
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.http.streams.websocket_frames import PING_SECONDS, WEBSOCKET, WebSocketHandshake
 from rafthttp.http.streams.websocket_stream import WebSocketStream
-from rafthttp.http.validation import parse_address, parse_operation, parse_path
+from rafthttp.http.validation import parse_address, parse_operation, parse_path, shown_address
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import (
     ConfigError,
@@ -94,7 +93,7 @@ class Layer:
         try:
             self._address = parse_address(local_address)
         except ValueError as error:
-            raise ConfigError(f"local_address {quoted(str(local_address))}: {error}") from None
+            raise ConfigError(f"local_address: {error}") from None
         self._carrier = carrier
         self._ping_seconds = ping_seconds
         self._over_websocket = CarrierMemory()
@@ -177,7 +176,7 @@ class Layer:
             raise PeerUnreachableError("this server is shutting down")
         if not timeout > 0:
             raise PeerUnreachableError(
-                f"no time left to dial {without_login(address)} ({timeout:g} s)"
+                f"no time left to dial {shown_address(address)} ({timeout:g} s)"
             )
         try:
             with self._timeouts.after(timeout):

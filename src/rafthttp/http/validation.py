@@ -94,6 +94,15 @@ def parse_address(text: str) -> ServerAddress:
     return ServerAddress(text)
 
 
+def shown_address(text: str) -> str:
+    """Return a valid address for a message. Any other text may have a password."""
+    try:
+        split_address(text)
+    except ValueError:
+        return "a malformed address"
+    return text
+
+
 def parse_cluster_id(text: str) -> str:
     """Check a cluster id.
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 import httpx
@@ -15,8 +15,8 @@ import msgspec
 
 from rafthttp.client.cluster_change import seconds_to_stay
 from rafthttp.http.cluster_view import SAMPLES, ClusterView
-from rafthttp.http.passwords import shown_url
 from rafthttp.interpreter.secrecy import hides_variables
+from rafthttp.kv.answers import without_login
 from rafthttp.kv.model import ANY_CLUSTER, CLUSTER_HEADER
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 
@@ -45,14 +45,10 @@ class ClientCluster:
 
     Args:
         get: Sends a GET to a URL, without the header.
-        login_pieces: Warnings do not name these servers, which may be pieces of a password.
     """
 
-    def __init__(
-        self, get: Callable[[str], Awaitable[httpx.Response]], login_pieces: Container[str] = ()
-    ) -> None:
+    def __init__(self, get: Callable[[str], Awaitable[httpx.Response]]) -> None:
         self._get = get
-        self._login_pieces = login_pieces
         self._id = ANY_CLUSTER
         self._searching = asyncio.Lock()
         self._log_limit = LogLimit(REMINDER_SECONDS)
@@ -77,7 +73,7 @@ class ClientCluster:
         if self._log_limit.allow(url):
             _log.warning(
                 "%s is no member of the cluster %s, and gets no request",
-                shown_url(url, self._login_pieces),
+                without_login(url),
                 self._id,
             )
 
@@ -114,7 +110,7 @@ class ClientCluster:
                 " %s, of which no node with a leader answers. That is expected after a restore, a"
                 " recovery or a start without data. The new cluster may lack earlier writes",
                 cluster_id,
-                shown_url(url, self._login_pieces),
+                without_login(url),
                 self._id,
             )
             self._id = cluster_id

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -18,7 +17,7 @@ from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.member.forwarding.requests import LeaderClient
 from rafthttp.member.web_server import STOPPED_CHECK_SECONDS, PortWatcher
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.inputs import read_switch
 from rafthttp.raft.types import ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
@@ -26,8 +25,7 @@ _log = logging.getLogger("rafthttp.node")
 
 def closes_silent_connections() -> bool:
     """Read the environment variable, which is on by default. A bad value raises `ConfigError`."""
-    name = "RAFTHTTP_CLOSE_SILENT_CONNECTIONS"
-    return parse_switch(os.environ.get(name, "").strip() or "1", name)
+    return read_switch("RAFTHTTP_CLOSE_SILENT_CONNECTIONS", default=True)
 
 
 async def hand_over_when_web_server_stops(

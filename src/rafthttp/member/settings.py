@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members, split_list
+from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members
 from rafthttp.http.security.access import parse_networks
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, new_secret, read_lines, shared_secret_file
@@ -24,7 +24,7 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_id, split_address
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import parse_file_path, unquoted
+from rafthttp.raft.support.inputs import parse_file_path, split_list, unquoted
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.support.supervisor import BackgroundTasks
 from rafthttp.support.variables import refuse_misspelt_variables
@@ -83,30 +83,36 @@ class NodeSettings:
         secret_file: str | Path | None = None,
         tls: TLSFiles | None = None,
         trust: Sequence[str] | None = None,
+        *,
+        are_variables: bool = False,
     ) -> NodeSettings:
-        """Check the settings that are given.
+        """Check the settings that are given. Errors name variables if `are_variables` is true.
 
         Raises:
             ConfigError: A setting is malformed, or the list lacks the member's own address.
         """
+
+        def name(argument: str) -> str:
+            return f"RAFTHTTP_{argument.upper()}" if are_variables else argument
+
         try:
             server_id = parse_id(unquoted(id)) if id and unquoted(id) else None
         except ValueError as error:
             raise ConfigError(str(error)) from None
-        addresses = parse_addresses(address or "", "address")
+        addresses = parse_addresses(address or "", name("address"))
         if len(addresses) > 1:
-            raise ConfigError(f"address is {address!r:.300}; it must be this node's address alone")
+            raise ConfigError(f"{name('address')} is a list; it must be this node's address alone")
         own_address = addresses[0] if addresses else None
-        listed = split_list(members or (), "members")
+        listed = split_list(members or (), name("members"))
         return cls(
             server_id,
             own_address,
-            None if members is None else parse_members(listed, own_address),
-            _parse_optional_path(data_dir),
-            _parse_optional_path(secret_file),
+            None if members is None else parse_members(listed, own_address, name("members")),
+            _parse_optional_path(data_dir, name("data_dir")),
+            _parse_optional_path(secret_file, name("secret_file")),
             tls,
-            None if trust is None else tuple(map(str, parse_networks(trust))),
-            names_tls(address or "", "address") or names_tls(listed, "members"),
+            None if trust is None else tuple(map(str, parse_networks(trust, name("trust")))),
+            names_tls(address or "", name("address")) or names_tls(listed, name("members")),
         )
 
     @hides_variables
@@ -132,6 +138,7 @@ class NodeSettings:
             read_variable("SECRET_FILE", self.secret_file),
             self.tls or (TLSFiles.from_environment(environment) if loads_tls else None),
             read_variable("TRUST", self.trust),
+            are_variables=True,
         )
         is_https = self.is_https or from_environment.is_https
         merged = NodeSettings(
@@ -239,6 +246,6 @@ def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:
     return ip.is_loopback or any(ip in network for network in parse_networks(trust))
 
 
-def _parse_optional_path(value: str | Path | None) -> Path | None:
+def _parse_optional_path(value: str | Path | None, name: str) -> Path | None:
     """Return a path, or None for an empty setting."""
-    return parse_file_path(value) if value and unquoted(str(value)) else None
+    return parse_file_path(value, name) if value and unquoted(str(value)) else None

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -43,7 +42,7 @@ from rafthttp.raft.raft import (
     was_told_to_lead,
 )
 from rafthttp.raft.runtime.giving_way import GrowingPause, silent_seconds
-from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.inputs import read_switch
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Server, ServerID, State
 
@@ -73,8 +72,7 @@ closed, calm times add up, so that a long command now and then does not hide the
 
 def is_set_to_lead_last() -> bool:
     """Read the environment variable, which is off by default. A bad value raises `ConfigError`."""
-    name = "RAFTHTTP_LEADS_LAST"
-    return parse_switch(os.environ.get(name, "").strip() or "0", name)
+    return read_switch("RAFTHTTP_LEADS_LAST", default=False)
 
 
 class Succession:

@@ -61,7 +61,6 @@ import re
 from enum import Enum
 from typing import ClassVar, Final
 
-from rafthttp.raft.secret_forms import hide_secrets
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 _CODE: Final = re.compile(r"\[([a-z][a-z-]{0,31})\] ")
@@ -87,11 +86,8 @@ class RaftHttpError(Exception):
 class ConfigError(RaftHttpError, ValueError):
     """A setting or an argument is invalid; the text names it and its allowed values.
 
-    The text hides a value that looks like a secret.
+    The text does not quote a wrong address, URL or secret, nor the path of a missing secret file.
     """
-
-    def __init__(self, *args: object) -> None:
-        super().__init__(*(hide_secrets(arg) if isinstance(arg, str) else arg for arg in args))
 
 
 class RaftError(RaftHttpError):

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import decode_text
 
 _PREFIX: Final = "RAFTHTTP"
 
@@ -85,9 +86,7 @@ def refuse_unread_env_file(cure: str, *directories: Path) -> None:
         return
     for path in (directory / ".env" for directory in (Path(), *directories)):
         with suppress(OSError):
-            if path.is_file() and _MEMBERS_IN_ENV_FILE.search(
-                path.read_text("utf-8-sig", "replace")
-            ):
+            if path.is_file() and _MEMBERS_IN_ENV_FILE.search(decode_text(path.read_bytes())):
                 raise ConfigError(
                     f"{path.absolute()} has RAFTHTTP_MEMBERS, but the environment has not, so this"
                     f" node would run alone. To use the file, {cure}. To run alone, export an empty"

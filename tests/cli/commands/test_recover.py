@@ -166,7 +166,7 @@ def test_several_members(
     ("servers", "says"),
     [
         ([{"id": "n1"}], "[0].address is missing"),
-        ([{"id": "n1", "address": "10.0.0.1"}], "[0].address: '10.0.0.1' is not HOST:PORT"),
+        ([{"id": "n1", "address": "10.0.0.1"}], "[0].address: entry 1 is not HOST:PORT"),
         (["10.0.0.1:8101"], "has the data of n1, which is not in"),
         ([{"id": "n2", "address": "10.0.0.2:8101"}], "has the data of n1, which is not in"),
         ([], "has no voter"),

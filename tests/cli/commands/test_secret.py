@@ -49,7 +49,7 @@ def test_the_key_of_clients_comes_from_the_first_secret(
     ("arguments", "says"),
     [
         (("--nonsense",), "there is no option --nonsense (see `rafthttp secret --help`)"),
-        (("--client", "--secret-file", "/does/not/exist"), "cannot read /does/not/exist"),
+        (("--client", "--secret-file", "/does/not/exist"), "cannot read the secret file"),
     ],
 )
 def test_a_wrong_option_is_refused_in_one_line(

@@ -110,5 +110,5 @@ def test_a_file_from_windows_works_or_its_encoding_is_named(tmp_path: Path, name
     assert tls.server is not None
     assert len(tls.client.get_ca_certs()) == 1
     (tmp_path / name).write_bytes(text.encode("utf-16"))
-    with pytest.raises(ConfigError, match=f"{tmp_path / name} is UTF-16.* save it as"):
+    with pytest.raises(ConfigError, match=f"{tmp_path / name}.*not PEM.* not in UTF-16"):
         TLSFiles.from_environment(files)

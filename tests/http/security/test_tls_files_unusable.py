@@ -13,12 +13,12 @@ from rafthttp.raft.errors import ConfigError
 
 
 def test_a_missing_certificate(tmp_path):
-    with pytest.raises(ConfigError, match=r"certificate .*cert\.pem with .*: no such file"):
+    with pytest.raises(ConfigError, match=r"certificate .*RAFTHTTP_TLS_CERT\): No such file"):
         TLSFiles(cert=tmp_path / "cert.pem", key=tmp_path / "key.pem", ca=None)
 
 
 def test_a_missing_authority(tmp_path):
-    with pytest.raises(ConfigError, match=r"authority .*ca\.pem: no such file"):
+    with pytest.raises(ConfigError, match=r"authority .*RAFTHTTP_TLS_CA\): No such file"):
         TLSFiles(ca=tmp_path / "ca.pem")
 
 
@@ -43,5 +43,5 @@ def test_blocks_that_were_joined_without_a_line_end(tmp_path, name):
 
 def test_an_authority_without_a_certificate(tmp_path):
     (tmp_path / "ca.pem").write_text("hello\n")
-    with pytest.raises(ConfigError, match=r"authority .*ca\.pem: no certificate"):
+    with pytest.raises(ConfigError, match=r"authority .*ca\.pem: a file is not PEM"):
         TLSFiles(ca=tmp_path / "ca.pem")

@@ -98,14 +98,14 @@ def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, m
     wait_until(lambda: site.runs() or worker.poll() is not None, "the worker runs a task or ends")
     assert not site.runs()
     assert worker.returncode == 1
-    assert "missing.key" in capfd.readouterr().err
+    assert "cannot read the key file" in capfd.readouterr().err
 
 
 def test_a_worker_that_cannot_read_the_key_for_its_broker_stops(site, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_CLIENT_KEY_FILE", "missing.key")
     worker = site.worker("solo", "--logfile", "log", result_backend="cache+memory://")
     assert worker.wait(TIMEOUT_SECONDS) == 1
-    assert "missing.key" in (site.directory / "log").read_text()
+    assert "cannot read the key file" in (site.directory / "log").read_text()
 
 
 WITH_NODE = """

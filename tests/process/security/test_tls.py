@@ -219,7 +219,7 @@ def test_a_node_dials_with_the_new_certificate(tmp_path: Path, files: Files) -> 
         (["--tls-at-proxy", "--tls-key", "{key}"], "--tls-at-proxy serves without TLS"),
         (["--tls-ca", "{ca}"], "--tls-ca needs --tls-cert and --tls-key too"),
         (["--tls-cert", "{ca}", "--tls-key", "{key}"], "cannot use the certificate"),
-        (["--tls-cert", "{cert}", "--tls-key", "{ca}x"], "no such file"),
+        (["--tls-cert", "{cert}", "--tls-key", "{ca}x"], "RAFTHTTP_TLS_KEY): No such file"),
         (["--tls-cert", "{cert}", "--tls-key", "{key}", "--tls-ca", "{key}"], "the authority"),
     ],
 )

@@ -1,4 +1,4 @@
-"""A process with another user's closed `HOME` takes its own. Other failures name the variables."""
+"""A process that cannot use its `HOME` is refused, and learns where its data may be."""
 
 import os
 import pwd
@@ -46,20 +46,31 @@ def acting_as(user):
         os.seteuid(0)
 
 
-@pytest.mark.parametrize(
-    ("home", "used"),
-    [("closed", "own"), ("closed/below", "own"), ("link/", "own"), ("shared", "shared")],
-)
-def test_only_a_closed_home_of_another_user_is_replaced(homes, monkeypatch, home, used):
+@pytest.mark.parametrize("home", ["closed", "closed/below", "link"])
+def test_data_in_the_users_own_home_are_named_if_home_is_closed(homes, monkeypatch, home):
+    (homes / "own/data").mkdir()
+    (homes / "own" / SECRET).parent.mkdir(parents=True)
     monkeypatch.setenv("HOME", f"{homes}/{home}")
+    both = f"means {homes}/{home}/{{0}}, .* but {homes}/own/{{0}} exists.* set HOME={homes}/own"
     with acting_as(USER):
-        assert shared_secret_file() == homes / used / SECRET
-        assert parse_file_path("~/data") == homes / used / "data"
+        with pytest.raises(ConfigError, match=both.format("data")):
+            parse_file_path("~/data")
+        with pytest.raises(ConfigError, match=both.format(".local/state/raft-http")):
+            shared_secret_file()
+
+
+def test_an_open_home_of_another_user_is_used(homes, monkeypatch):
+    (homes / "own/data").mkdir()
+    monkeypatch.setenv("HOME", f"{homes}/shared")
+    with acting_as(USER):
+        assert shared_secret_file() == homes / "shared" / SECRET
+        assert parse_file_path("~/data") == homes / "shared/data"
 
 
 @pytest.mark.parametrize(
     ("variable", "directory", "user"),
     [
+        ("HOME", "closed", USER),
         ("HOME", "own-closed", USER),
         ("HOME", "read-only", USER),
         ("HOME", "missing", USER),

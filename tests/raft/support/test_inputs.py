@@ -11,7 +11,13 @@ from rafthttp import Config, ConfigError, Node, StateMachine, command
 from rafthttp.http import Tokens, new_secret, read_secrets, write_secret
 from rafthttp.kv.consistency import Consistency
 from rafthttp.raft.storage.sqlite import SqliteStore
-from rafthttp.raft.support.inputs import parse_choice, parse_duration, parse_file_path, parse_size
+from rafthttp.raft.support.inputs import (
+    parse_choice,
+    parse_duration,
+    parse_file_path,
+    parse_size,
+    read_switch,
+)
 from rafthttp.raft.types import ServerID
 
 
@@ -89,16 +95,22 @@ async def test_files_and_data_are_in_the_home_directory(home: Path) -> None:
     assert not list((home.parent / "work").iterdir())
 
 
-@pytest.mark.slow
-async def test_data_that_an_earlier_release_stored_below_a_tilde_stays_in_use(
-    home: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    async with Node(Count, data_dir=Path.cwd() / "~" / "data") as node:
-        await node.call(Count.up)
-    async with Node(Count, data_dir="~/data") as node:
-        assert await node.call(Count.up) == 2
-    assert f"move it to {home / 'data'}" in caplog.text
-    assert not (home / "data").exists()
-    SqliteStore.open(home / "data", ServerID("n1")).close()
-    with pytest.raises(ConfigError, match="both exist; write the full path"):
-        Node(Count, data_dir="~/data")
+@pytest.mark.parametrize("given", ["~/data", "$HOME/data", '"data"', "data "])
+def test_a_path_that_exists_as_it_is_written_is_never_left_behind(home: Path, given: str) -> None:
+    written = Path.cwd() / given
+    meant = parse_file_path(given).absolute()
+    written.mkdir(parents=True)
+    with pytest.raises(ConfigError, match="Move it") as refused:
+        Node(Count, data_dir=given)
+    assert str(refused.value).startswith(f"data_dir means '{meant}', but '{written}' exists")
+    assert not meant.exists()
+    assert parse_file_path(written) == written
+
+
+@pytest.mark.parametrize(
+    ("text", "results"),
+    [("", [False, True]), ('""', [False, True]), ("'On'\r", [True, True]), (" 0", [False, False])],
+)
+def test_an_empty_switch_has_its_default(text: str, results: list[bool], monkeypatch) -> None:
+    monkeypatch.setenv("SWITCH", text)
+    assert [read_switch("SWITCH", default=default) for default in (False, True)] == results

@@ -277,7 +277,7 @@ def test_dev_serves_a_django_project(laptop):
 def test_dev_says_why_the_member_of_a_wsgi_site_does_not_start(laptop):
     arguments = ("dev", "counter:with_wrong_secret_file", "--nodes", 1, "--port", free_port())
     output = laptop.run("-m", "rafthttp", *arguments, exit_code=1)
-    assert "no such file" in output.splitlines()[-1]
+    assert "cannot read the secret file" in output.splitlines()[-1]
     assert temporary_files() == []
 
 

@@ -11,12 +11,13 @@ from rafthttp.admin.dump.snapshot import StoredState
 from rafthttp.admin.dump.writer import JsonWriter
 from rafthttp.cli.commands.backup import STALE_ADVICE, add_backup_source, fetch_backup
 from rafthttp.cli.commands.inspect import open_backup
-from rafthttp.cli.options import file_path, word
+from rafthttp.cli.options import file_path
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, writing_to_pipe
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_only_target
 from rafthttp.features.queues.bodies.masking import MASK
 from rafthttp.interpreter.unnamed_files import open_unnamed_file
+from rafthttp.raft.support.inputs import split_list
 from rafthttp.state.backups import snapshot_in, temporary_file_error
 
 
@@ -36,8 +37,10 @@ def _backup_path(text: str, name: str) -> object:
 
 
 def _field_names(text: str, name: str) -> list[str]:
-    """Read names with commas between them. Each may begin with a dot, as in jq."""
-    return [one.strip().removeprefix(".") for one in word(text, name).split(",")]
+    """Read a list of names. Each may begin with a dot, as in jq."""
+    if names := split_list(text, name):
+        return [field.removeprefix(".") for field in names]
+    raise CommandFailedError(f"{name} is empty; give the name of a field", ExitCode.USAGE)
 
 
 def dump(options: Namespace) -> None:

@@ -136,7 +136,7 @@ def _choose_state_machine() -> type[StateMachine]:
 def _check_address(address: str, name: str) -> None:
     """Refuse what the other members could not dial: the address is stored as it is."""
     if one_address(address, name) != address:
-        raise CommandFailedError(f"{name} is {address!r}; it must be HOST:PORT")
+        raise CommandFailedError(f"{name} must be HOST:PORT, and nothing else")
 
 
 def _say_plan(node_id: ServerID, stored: StoredConfiguration, after: Configuration) -> None:

@@ -21,7 +21,6 @@ from rafthttp.cli.options import (
     one_of,
     read_tls,
     read_token,
-    seconds,
 )
 from rafthttp.cli.output import (
     CommandFailedError,
@@ -30,9 +29,10 @@ from rafthttp.cli.output import (
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import names_cluster, parse_targets
 from rafthttp.http import TLSFiles
-from rafthttp.http.address_lists import parse_urls, split_list
+from rafthttp.http.address_lists import parse_urls
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import BadRequestError, check_ttl
+from rafthttp.raft.support.inputs import parse_duration, split_list
 
 if TYPE_CHECKING:
     from rafthttp.kv.client import KVClient, ServiceError
@@ -68,7 +68,7 @@ def put_options(parser: Parser) -> None:
     parser.argument("value", "VALUE", "by default it is read from stdin", required=False)
     parser.option("--file", "FILE", "read the value from a file", file_path)
     parser.option(
-        "--ttl", "SECONDS", "let the key expire after this time, such as 30 or 2h", seconds
+        "--ttl", "SECONDS", "let the key expire after this time, such as 30 or 2h", parse_duration
     )
     parser.option(*_IF_MATCH)
     parser.option("--if-none-match", "ETAG", "only if it has another; '*' if the key is new")

@@ -125,7 +125,7 @@ def read_broker_settings(url: str, connection: Any) -> BrokerSettings:
     settings = read_settings(BROKER, url, given, tuple(_BROKER_DEFAULTS), ignored)
     options = _BROKER_DEFAULTS | settings.options
     return BrokerSettings(
-        cluster_for(settings.members, **settings.connection),
+        cluster_for(settings.members, BROKER, **settings.connection),
         _make_prefix(settings.app),
         _parse_priority_order(options["lowest_priority_first"]),
         _parse_deliveries_max(options["deliveries_max"]),
@@ -150,7 +150,7 @@ def read_backend_settings(url: str | None, configuration: Any) -> BackendSetting
     settings = read_settings(BACKEND, url, given, _BACKEND_OPTIONS, ignored)
     options = settings.options
     return BackendSettings(
-        cluster_for(settings.members, **settings.connection),
+        cluster_for(settings.members, BACKEND, **settings.connection),
         _make_prefix(settings.app),
         options.get("size_max"),
         checked_size(options.get("chords_size_max", CHORDS_SIZE_BYTES_DEFAULT), "chords_size_max"),

@@ -68,7 +68,7 @@ def read_config(members: str | Sequence[str] | None, config: Mapping[str, Any]) 
         capacity=_parse_capacity(options["capacity"]),
         channel_capacity={name: _parse_capacity(value) for name, value in capacities.items()},
         codec=MessageCodec(options["serializer_format"], options["symmetric_encryption_keys"]),
-        cluster=cluster_for(settings.members, **settings.connection),
+        cluster=cluster_for(settings.members, "CHANNEL_LAYERS", **settings.connection),
     )
 
 

@@ -157,7 +157,7 @@ class Cache(BaseCache):
             )
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
-        return cluster_for(location, **options)
+        return cluster_for(location, "CACHES", **options)
 
     def _run(self, plan: Plan[_T]) -> _T:
         return run_plan(self._blocking, plan)

@@ -133,7 +133,7 @@ class Tasks(BaseTaskBackend):
             )
             if not 0 < ttl_seconds <= TTL_SECONDS_MAX:
                 raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
-            cluster = cluster_for(members, **connection)
+            cluster = cluster_for(members, "TASKS", **connection)
             cache = cluster.namespace(
                 f"{queue_prefix}tasks", OUTLAST_OUTAGE, size_max=options.get("result_size_max")
             )

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import parse_duration, parse_switch, unquoted
+from rafthttp.raft.support.inputs import parse_duration, read_switch, unquoted
 
 RUN_TASKS: Final = "RAFTHTTP_RUN_TASKS"
 STOP_TIMEOUT: Final = "RAFTHTTP_TASK_STOP_TIMEOUT"
@@ -34,10 +34,9 @@ class TaskSettings:
     @classmethod
     def from_environment(cls) -> TaskSettings:
         """Read the variables, or raise `ConfigError` if one is malformed."""
-        switch = unquoted(os.environ.get(RUN_TASKS, ""))
         timeout = unquoted(os.environ.get(STOP_TIMEOUT, ""))
         return cls(
-            parse_switch(switch, RUN_TASKS) if switch else True,
+            read_switch(RUN_TASKS, default=True),
             parse_stop_timeout(timeout, STOP_TIMEOUT) if timeout else STOP_SECONDS,
         )
 

@@ -216,12 +216,11 @@ def _list_stems(application: Application) -> list[Path]:
 def _find_parent() -> Path:
     try:
         parent = state_directory()
-    except ConfigError:
-        parent = None
-    if parent is None or not parent.is_absolute():
+    except ConfigError as error:
+        raise ConfigError(f"this node has no place for its data: {error}. {_REMEDY}") from None
+    if not parent.is_absolute():
         raise ConfigError(
-            "this node has no place for its data: this user has no home directory, or"
-            f" XDG_STATE_HOME is relative. {_REMEDY}"
+            f"this node has no place for its data: HOME or XDG_STATE_HOME is relative. {_REMEDY}"
         )
     return parent
 

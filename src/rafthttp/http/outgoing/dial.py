@@ -10,10 +10,9 @@ from __future__ import annotations
 import ssl
 from typing import Final, Protocol
 
-from rafthttp.http.passwords import quoted, without_login
 from rafthttp.http.security.certificates import list_names_of
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.http.validation import split_address
+from rafthttp.http.validation import shown_address, split_address
 from rafthttp.interpreter.secrecy import hides_variables
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError, describe_error
 from rafthttp.raft.support.timeouts import Timeouts
@@ -46,7 +45,7 @@ def guarded(dial: Dial) -> Dial:
         except (TransportError, OSError):
             raise
         except Exception as error:
-            text = f"cannot dial {without_login(address)}: {describe_error(error)}"
+            text = f"cannot dial {shown_address(address)}: {describe_error(error)}"
             raise PeerUnreachableError(text) from error
 
     return call
@@ -109,7 +108,7 @@ async def connect(
     try:
         host, port = split_address(address)
     except ValueError as error:
-        raise PeerUnreachableError(f"cannot dial {quoted(address)}: {error}") from error
+        raise PeerUnreachableError(f"cannot dial a malformed address: {error}") from error
     try:
         # A little shorter than the caller's timeout, so that the error here, which says more, wins.
         with timeouts.after(0.99 * timeout):

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypeAlias
 
-from rafthttp.http.address_lists import split_list
 from rafthttp.http.headers import Headers, PeerCertificate, SocketAddress
 from rafthttp.http.security.tokens import Tokens, check_header_token, refresh_tokens
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import split_list
 
 
 class Purpose(StrEnum):
@@ -112,8 +112,10 @@ async def allow_loopback(peer: PeerInfo) -> Principal | Refusal:
     return Refusal("not authorised: by default only loopback peers are; set authorize=")
 
 
-def parse_networks(networks: str | Iterable[str | Network]) -> tuple[Network, ...]:
-    """Read networks in CIDR notation.
+def parse_networks(
+    networks: str | Iterable[str | Network], name: str = "networks"
+) -> tuple[Network, ...]:
+    """Read networks in CIDR notation. `name` is the setting's name in messages.
 
     Raises:
         ConfigError: One of them is not a network.
@@ -121,11 +123,14 @@ def parse_networks(networks: str | Iterable[str | Network]) -> tuple[Network, ..
     parsed: list[Network] = []
     # Objects of `ipaddress` are read from their texts.
     texts = networks if isinstance(networks, str) else [str(network) for network in networks]
-    for network in split_list(texts, "networks"):
+    for position, network in enumerate(split_list(texts, name), 1):
         try:
             parsed.append(ipaddress.ip_network(network))
-        except ValueError as error:
-            raise ConfigError(f"{network!r} is not a network in CIDR notation: {error}") from None
+        except ValueError:  # its text quotes the entry
+            raise ConfigError(
+                f"{name}: entry {position} is not a network in CIDR notation, such as 10.0.0.0/24,"
+                " or it has host bits set"
+            ) from None
     return tuple(parsed)
 
 

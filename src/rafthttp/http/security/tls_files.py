@@ -14,7 +14,7 @@ from rafthttp.http.security import secret_files
 from rafthttp.http.security.renewal import LoadedFiles, find_regression
 from rafthttp.interpreter.secrecy import SecretBytes, hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
+from rafthttp.raft.support.inputs import unquoted
 
 VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
 """How certificates are verified, in place of Python's defaults, which changed with 3.13.
@@ -46,6 +46,7 @@ class TLSFiles:
         ConfigError: A file cannot be used, or only one of `cert` and `key` is given.
     """
 
+    @hides_variables
     def __init__(
         self,
         *,
@@ -55,7 +56,9 @@ class TLSFiles:
     ) -> None:
         if (cert is None) != (key is None):
             raise ConfigError("a TLS certificate and its key go together: give both")
-        self.cert, self.key, self.ca = _expanded(cert), _expanded(key), _expanded(ca)
+        self.cert = _find_file(cert, "the certificate (cert=, --tls-cert or RAFTHTTP_TLS_CERT)")
+        self.key = _find_file(key, "the private key (key=, --tls-key or RAFTHTTP_TLS_KEY)")
+        self.ca = _find_file(ca, "the authority (ca=, --tls-ca or RAFTHTTP_TLS_CA)")
         self._host: str | None = None
         self._renewal_error: str | None = None
         self._content = self._read()
@@ -145,12 +148,6 @@ class TLSFiles:
         from rafthttp.http.security.certificate_reader import read_certificates
 
         contents = self._read()
-        for path, content in zip((self.cert, self.key, self.ca), contents, strict=True):
-            if not encoding_of(content).startswith("utf-8"):
-                raise ConfigError(
-                    f"{path} is UTF-16 or binary, which OpenSSL cannot read as PEM; save it as"
-                    " ASCII or UTF-8"
-                )
         client = self.make_client_context()
         chain = read_certificates(contents[0])
         trusted = read_certificates(contents[2])
@@ -203,11 +200,12 @@ def files_in_use(files: TLSFiles) -> tuple[LoadedFiles, str | None]:
     return files._loaded, files._renewal_error
 
 
-def _expanded(path: str | Path | None) -> str | Path | None:
-    """Return a path without `~`, as a text if it was one."""
-    if not path:
-        return path
-    return str(parse_file_path(path)) if isinstance(path, str) else parse_file_path(path)
+def _find_file(value: str | Path | None, name: str) -> str | Path | None:
+    """Return the path of a file that exists, as a text if it was one."""
+    if not value:
+        return value
+    path = secret_files.find_file(value, name)
+    return str(path) if isinstance(value, str) else path
 
 
 def _refuse_passphrase() -> NoReturn:
@@ -224,4 +222,6 @@ def _reason(error: Exception, contents: list[bytes]) -> str:
         )
     if any(b"----------BEGIN" in content for content in contents):
         return "two PEM blocks share a line. Add a line end before -----BEGIN"
+    if not all(b"-----BEGIN" in content for content in contents):
+        return "a file is not PEM. Save it as PEM in ASCII or UTF-8, and not in UTF-16 or as DER"
     return error.reason.replace("_", " ").lower() if error.reason else "they are not PEM"

@@ -15,7 +15,6 @@ from typing import Final, Self
 from rafthttp.http.security import secret_files
 from rafthttp.interpreter.secrecy import Secret, hides_variables
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import parse_file_path
 
 TOKEN_LENGTH_MIN: Final = 16
 """Characters of a token that admits a client. As hexadecimal digits, these are 64 bits."""
@@ -23,6 +22,8 @@ TOKEN_LENGTH_MIN: Final = 16
 _TOO_SHORT: Final = (
     f"a token has at least {TOKEN_LENGTH_MIN} characters; `rafthttp secret` prints a new one"
 )
+
+_SETTING: Final = "the token file (token_file=, --token-file or RAFTHTTP_TOKEN_FILE)"
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -98,7 +99,7 @@ class Tokens:
         Raises:
             ConfigError: The file cannot be read, has no token, or has a line that is no token.
         """
-        path = parse_file_path(path)
+        path = secret_files.find_file(path, _SETTING)
         content = _read(path)
         if content.fault is not None or content.first is None:
             raise ConfigError(content.fault)

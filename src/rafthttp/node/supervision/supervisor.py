@@ -26,7 +26,6 @@ from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.secret_forms import hide_secrets
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -221,7 +220,7 @@ class _MemberSupervisor:
                 process_group=None if has_terminal else 0,
             )
         except OSError as error:
-            _log.error("cannot run %s: %s", hide_secrets(self._command_line[0]), error.strerror)
+            _log.error("cannot run %s: %s", self._command_line[0], error.strerror)
             return _EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else _EXIT_CANNOT_RUN
         self._hang_up_watcher = HangUpWatcher(
             self._command.pid, self._directory, lambda: self._keeper.has_worker

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import encoding_of, parse_file_path
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, Suffrage
 
 _FIELDS: Final = ("id", "address", "non_voter")
@@ -42,7 +42,7 @@ def _parse(data: bytes) -> Configuration:
     if len(data) > _SIZE_BYTES_MAX:
         raise ValueError("the file is too large for a list of servers")
     try:
-        peers: object = json.loads(data.decode(encoding_of(data)), object_pairs_hook=_object)
+        peers: object = json.loads(data, object_pairs_hook=_object)
     except UnicodeDecodeError:
         raise ValueError("the file is not UTF-8 text or UTF-16 text; save it as UTF-8") from None
     except json.JSONDecodeError as error:

@@ -1,27 +1,24 @@
-"""Read settings as people write them: durations, sizes, choices, paths and text files.
+"""Read settings as people write them: durations, sizes, switches, lists, paths and text files.
 
 Spaces around a value do not count, nor do the quotes that some readers of `.env` files leave.
 """
 
 from __future__ import annotations
 
-import codecs
-import logging
+import json
 import math
 import os
 import re
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.home import expand_home
 
-_log: Final = logging.getLogger("rafthttp.raft")
-
-_YES: Final = ("1", "true", "yes", "on")
-_NO: Final = ("0", "false", "no", "off")
+ON_WORDS: Final = ("1", "true", "yes", "on")
+OFF_WORDS: Final = ("0", "false", "no", "off")
 
 _Choice = TypeVar("_Choice", bound=str)
 
@@ -116,7 +113,13 @@ def _amounts(text: str, units: dict[str, int]) -> list[int]:
 
 def parse_switch(text: str, name: str) -> bool:
     """Return whether a switch is on, or raise `ConfigError`."""
-    return parse_choice(text, _YES + _NO, name) in _YES
+    return parse_choice(text, ON_WORDS + OFF_WORDS, name) in ON_WORDS
+
+
+def read_switch(variable: str, *, default: bool) -> bool:
+    """Return whether the switch in an environment variable is on, or raise `ConfigError`."""
+    text = os.environ.get(variable, "")
+    return parse_switch(text, variable) if unquoted(text) else default
 
 
 def parse_choice(text: str, choices: Iterable[_Choice], name: str) -> _Choice:
@@ -135,67 +138,98 @@ def _letters(text: str) -> str:
     return re.sub(r"[\s_-]", "", unquoted(text)).lower()
 
 
-def parse_file_path(value: str | os.PathLike[str]) -> Path:
-    """Return the path of a file or directory. `~`, `~user` or `$HOME` at its start is expanded.
+def split_list(texts: str | Iterable[str], name: str) -> list[str]:
+    """Return the entries of a list, unchecked. `name` is the setting's name in messages.
 
-    Earlier releases did not expand `~`, and stored data below a directory of that name. Such a path
-    stays in use, with a warning, so that no node starts without its data.
+    A list is one text or several. Commas, semicolons, spaces or line ends separate its entries.
+    Quotes, comments, and the brackets and dashes of a list in JSON or YAML do not count.
 
     Raises:
-        ConfigError: The home directory is unknown, or the path exists both there and as written.
+        ConfigError: An item is no text; or all entries are empty, as unset variables leave them.
+            The message quotes nothing, because a list of URLs may have a password.
+    """
+    items: list[object] = [texts] if isinstance(texts, str | bytes) else list(texts)
+    entries: list[str] = []
+    has_gap = len(items) > 1
+    for position, item in enumerate(items, 1):
+        if not isinstance(item, str):
+            raise ConfigError(f"{name}: entry {position} is not a text, but {type(item).__name__}")
+        text = unquoted("\n".join(_uncommented(line, name) for line in unquoted(item).splitlines()))
+        # The brackets of an IPv6 address stay.
+        if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
+            text = text[1:-1]
+        entries += [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
+        has_gap = has_gap or "," in text
+    if has_gap and not entries:
+        raise ConfigError(f"{name} has only empty entries; is a variable not set?")
+    return entries
+
+
+def _uncommented(line: str, name: str) -> str:
+    """Return a line without its comment. Refuse one that may hide more than was meant."""
+    text, *comment = re.split(r"(?<!\S)#", line, maxsplit=1)
+    if comment and text.strip() and re.search(r"\S:\d+/?[\s,;\"']+\S+:\d", comment[0]):
+        raise ConfigError(
+            f"{name}: a # within a line hides all later entries. Delete the entry that is not"
+            " wanted, or write one entry a line"
+        )
+    return text
+
+
+def parse_file_path(value: str | os.PathLike[str], name: str = "a path") -> Path:
+    """Return the path of a file or directory. `~`, `~user` or `$HOME` at its start is expanded.
+
+    Raises:
+        ConfigError: The home directory is unknown, or the value may also mean another path, which
+            exists. `name` is the setting's name in the message.
     """
     given = os.fspath(value)
     text = (unquoted(given) or given) if isinstance(value, str) else given
     text = re.sub(r"^\$(?:HOME|\{HOME\})(?=/|$)", "~", text)
-    written, is_there = Path(given), os.path.lexists(given)
-    if not text.startswith("~"):
-        path = written if is_there else Path(text)
-        # `Path` drops the ./ of ./~, and the result may come here again.
-        return path.absolute() if str(path).startswith(("~", "$")) else path
-    try:
-        path = expand_home(text)
-    except RuntimeError:
-        if is_there:
-            return written.absolute()
+    path = Path(text)
+    if text.startswith("~"):
+        path = _expand_home(text, name)
+    elif str(path).startswith(("~", "$")):
+        path = path.absolute()  # `Path` drops the ./ of ./~, and the result may come here again
+    if os.path.lexists(given) and os.path.realpath(given) != os.path.realpath(path):
         raise ConfigError(
-            f"the path {given!r} begins with a home directory that is unknown; set HOME, write the"
-            " full path, or begin it with ./ if ~ is part of the name"
-        ) from None
-    if not is_there or written.resolve() == path.resolve():
-        return path
-    written = written.absolute()
-    if _has_content(path):
-        raise ConfigError(
-            f"the path {given!r} may mean {path} or {written}, which earlier releases used, and"
-            " both exist; write the full path of the right one"
+            f"{name} means {str(path.absolute())!r}, but {os.path.abspath(given)!r} exists, and may"
+            " have your data. Move it, or write the full path of the one that you mean"
         )
-    _log.warning(
-        "using %s for the path %r, as earlier releases did. It depends on the working directory:"
-        " write the full path, or stop the program and move it to %s",
-        written,
-        given,
-        path,
-    )
-    return written
+    return path
 
 
-def _has_content(path: Path) -> bool:
-    """Return whether a path exists, and is not an empty directory."""
+def _expand_home(text: str, name: str) -> Path:
     try:
-        return any(path.iterdir())
+        path = Path(text).expanduser()
+    except RuntimeError:
+        raise ConfigError(
+            f"{name} begins with a home directory that is unknown; set HOME, write the full path,"
+            " or begin it with ./ if ~ is part of the name"
+        ) from None
+    try:
+        path.stat()
+    except PermissionError:
+        _refuse_inherited_home(text, path, name)
     except OSError:
-        return os.path.lexists(path)
+        pass  # the caller creates the path, or reports that it is missing
+    return path
 
 
-def encoding_of(data: bytes) -> str:
-    """Return the encoding of a text file: UTF-8, or UTF-16 or UTF-32 as Windows saves them.
+def _refuse_inherited_home(text: str, closed: Path, name: str) -> None:
+    """Name the user's own path, if it exists. supervisord's `user=` leaves `HOME` as it was."""
+    if sys.platform != "win32" and text.partition("/")[0] == "~":
+        import pwd
 
-    The codec drops a byte order mark. Without a mark, the text must begin with an ASCII character.
-    """
-    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return "utf-32"
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    if b"\0" in data[:2]:
-        return "utf-16-le" if data[0] else "utf-16-be"
-    return "utf-8-sig"
+        with suppress(KeyError):  # a container's user may have no entry
+            home = pwd.getpwuid(os.geteuid()).pw_dir
+            if os.path.exists(own := home + text[1:]):
+                raise ConfigError(
+                    f"{name} means {closed}, which this user cannot open, but {own} exists, and may"
+                    f" have your data. To use that, set HOME={home}"
+                ) from None
+
+
+def decode_text(data: bytes) -> str:
+    """Return the text of a file in UTF-8 or UTF-16, with U+FFFD for each byte that is not valid."""
+    return data.decode(json.detect_encoding(data), "replace")

@@ -6,13 +6,12 @@ A small state is captured in this process. So is a large one if no process can d
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
-from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.inputs import read_switch
 from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.replica.child_process import ChildError, ChildProcess, StalledChildError
 from rafthttp.state.replica.fsm import TypedFSM
@@ -112,7 +111,7 @@ class _ForkedSnapshot:
 
 
 def _is_allowed() -> bool:
-    return parse_switch(os.environ.get(_VARIABLE, "").strip() or "on", _VARIABLE)
+    return read_switch(_VARIABLE, default=True)
 
 
 def _write(take: Callable[[], FSMSnapshot], sink: BinaryIO) -> str:

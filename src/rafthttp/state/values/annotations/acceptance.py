@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable
 from typing import Final
+
+from rafthttp.raft.support.inputs import split_list
 
 ACCEPT_DEFAULTS: Final = "RAFTHTTP_ACCEPT_DEFAULTS"
 """The environment variable with their names, such as `Order.at,Shop.order.note`."""
@@ -13,13 +14,13 @@ ACCEPT_DEFAULTS: Final = "RAFTHTTP_ACCEPT_DEFAULTS"
 
 def is_accepted(*names: str) -> bool:
     """Return whether the variable has one of the names of a default, however it was typed."""
-    given = re.split(r"""[\s,;"'\[\]]+""", _plain(os.environ.get(ACCEPT_DEFAULTS, "")))
+    given = [_plain(name) for name in _read_names()]
     return any(_plain(name) in given for name in names)
 
 
 def setting(names: Iterable[str]) -> str:
     """Return the assignment that accepts these defaults, and those that are accepted already."""
-    given = re.findall(r"[\w.]+", os.environ.get(ACCEPT_DEFAULTS, "").replace("()", ""))
+    given = [name.replace("()", "") for name in _read_names()]
     wanted = [one for one in given if "." in one] + [one.replace("()", "") for one in names]
     return f"{ACCEPT_DEFAULTS}={','.join(dict.fromkeys(wanted))}"
 
@@ -44,6 +45,10 @@ def _how_to_accept(names: Iterable[str]) -> str:
         " arguments of a command stay as they are. All else gets the new default, also the objects"
         " that commands have built since the last snapshot"
     )
+
+
+def _read_names() -> list[str]:
+    return split_list(os.environ.get(ACCEPT_DEFAULTS, ""), ACCEPT_DEFAULTS)
 
 
 def _plain(text: str) -> str:

@@ -13,7 +13,7 @@ from unittest import mock
 
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.cache_ledger import SLACK_SECONDS, WRONG_CLOCK, Leap
-from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.cache.state import CacheState
 from rafthttp.state.builtin_client import ClusterClient
 
 
@@ -33,7 +33,7 @@ class ClockLimit:
         call_within = ClusterClient.call_within
 
         def note_and_call(cluster: Any, seconds: float, method: Any, *args: Any, **options: Any):
-            if method is ClusterState.report_clock:
+            if method is CacheState.report_clock:
                 self._on_report(*args[:3])
             return call_within(cluster, seconds, method, *args, **options)
 

@@ -145,7 +145,9 @@ class CacheState(Expiring, FeatureState):
         """Ask all members for their time of day, and give that of one host."""
         self.clock_poll, self.clocks = self.entry.index, {host: time_ns}
 
-    def _count_clock_report(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
+    @since(BY_SIZE_SINCE)
+    @command
+    def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
         """Move the clock to a time that two hosts have reached, or one if that `is_enough`."""
         if self.clock_poll:
             self.clocks[host] = time_ns
@@ -157,6 +159,8 @@ class CacheState(Expiring, FeatureState):
         agree = (is_enough or len(times) > 1) and max(times, default=0) <= now_ns + LEAP_NS // 2
         if agree or len(times) >= CLOCKS_MIN:
             self.clock_poll, self.clocks = 0, {}
+        if not self.clock_poll:
+            self.after_clock_poll()
 
     @since(CACHE_SINCE)
     @command

@@ -109,6 +109,11 @@ class Dispatcher(Revocations, Replies):
             if deadlines_ns:
                 self._set_timer(min(deadlines_ns), message)
 
+    def after_clock_poll(self) -> None:
+        """Give the undated messages their times (`FeatureState.after_clock_poll`)."""
+        if self.undated:
+            self._schedule_undated()
+
     def _schedule_undated(self) -> None:
         """Start the delays and expiries of messages that were added while the time was unknown.
 

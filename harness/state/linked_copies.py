@@ -138,7 +138,9 @@ class LinkedHost:
         answers = [{key: one.answers for key, one in table.sessions.items()} for table in tables]
         assert answers[0] == answers[1]
 
-    def attach(self, *, has_copy: bool, is_first: bool, stop: threading.Event) -> socket.socket:
+    def attach(
+        self, *, has_copy: bool, is_first: bool, stop: threading.Event, answered: None
+    ) -> socket.socket:
         """Wait for a member, and return a connection to it (`Host.attach`)."""
         while not self._is_serving:
             if stop.wait(0.002):

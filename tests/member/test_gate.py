@@ -43,7 +43,7 @@ async def test_a_start_up_refuses_only_what_needs_the_other_members():
         raise UnknownLeaderError("the port is closed")
 
     gate = make_gate(asyncio.get_running_loop(), [])
-    gate.check_start_up = refuse
+    gate.begin_start_up(refuse)
     assert gate.for_call() is gate.serving
     with pytest.raises(UnknownLeaderError, match="the port is closed"):
         await gate.replicate(*COMMAND)

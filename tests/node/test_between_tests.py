@@ -206,7 +206,7 @@ def test_a_failed_start_is_not_reported_in_the_next_test(one_test, shop, shared_
         raise ConfigError("of the first test")
 
     with one_test(), monkeypatch.context() as patch:
-        patch.setattr(Runner, "start", refuse)
+        patch.setattr(Runner, "_start_for", refuse)
         with suppress(RaftHttpError, ValueError):  # the response need not be JSON
             shared_loop.run(shop.by_request())
         with pytest.raises(RaftHttpError, match="of the first test"):

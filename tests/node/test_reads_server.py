@@ -30,7 +30,9 @@ from rafthttp.http.security.access import allow_loopback
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.member.member_setup import MemberSetup
 from rafthttp.node import reads_server
+from rafthttp.node.run_mode import RunMode
 from rafthttp.support.frames import framed, receive_descriptors, receive_frame
 from rafthttp.version import VERSION
 
@@ -65,10 +67,11 @@ def listener():
 async def run_member(listener, **options):
     data_dir = os.environ["RAFTHTTP_DATA_DIR"]
     node = Node(Empty, address=address_of(listener), data_dir=data_dir, **options)
-    node.process.runner.member_setup.is_command = True  # as under `rafthttp member --listen`
-    async with served(node.mount(FastAPI()), listener.dup()):
-        await pages(node).add("key", "first")
-        yield node
+    mode = RunMode(setup=MemberSetup(is_command=True))  # as under `rafthttp member --listen`
+    with node.process.running_as(mode):
+        async with served(node.mount(FastAPI()), listener.dup()):
+            await pages(node).add("key", "first")
+            yield node
 
 
 def pages(owner):

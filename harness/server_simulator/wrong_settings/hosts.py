@@ -30,7 +30,9 @@ from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.member import agreement
+from rafthttp.member.member_setup import MemberSetup
 from rafthttp.member.membership import discovery, member
+from rafthttp.node.run_mode import RunMode
 from rafthttp.raft import FileSnapshotStore, SqliteStore, restore_backup
 from rafthttp.raft.offline.backup_file import write_backup
 from rafthttp.raft.offline.backup_info import describe
@@ -169,8 +171,11 @@ class Host:
 
     async def _run(self) -> None:
         node = Node(Ledger)
-        node.process.host.default_dir.is_served = True
-        node.process.runner.member_setup.is_command = self.program == "command"
+        setup = MemberSetup(is_command=self.program == "command")
+        with node.process.running_as(RunMode(is_served=True, setup=setup)):
+            await self._serve(node)
+
+    async def _serve(self, node: Node[Ledger]) -> None:
         if self.program == "job":
             node.job(_idle)
         try:

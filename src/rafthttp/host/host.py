@@ -92,16 +92,12 @@ class Host:
         job_modules: returns the names of the modules that have its jobs.
         job_names: returns the names of its jobs.
         has_own_stores: whether it was given a `log_store`.
-
-    Attributes:
-        workers: begins as the argument. `Node.wsgi` sets it, too.
-        fixed_role: the role for requests and calls, if the node exists only to have that one.
-        private_place: where the member listens, if it runs on a thread.
         run_on_thread: starts the member on a thread, unless it runs; see
             `MemberThread.keep_running`.
-        run_for_requests: starts the real member on a thread, where it can have no process.
+
+    Attributes:
+        private_place: where the member listens, if it runs on a thread.
         failure: why the last member did not start; None once this process is attached.
-        answered: joins the table of each member to which a copy attaches.
     """
 
     is_member_process: ClassVar[bool] = False
@@ -120,11 +116,12 @@ class Host:
         job_modules: Callable[[], Iterable[str]],
         job_names: Callable[[], Iterable[str]] = tuple,
         has_own_stores: bool = False,
+        run_on_thread: Callable[[], None] = lambda: None,
     ) -> None:
         self.origin = origin
         self._settings = settings
         self.default_dir = default_dir
-        self.workers = None if workers is None else _parse_workers_switch(str(workers), "workers")
+        self._workers = None if workers is None else _parse_workers_switch(str(workers), "workers")
         self._is_typed = is_typed
         self._job_modules = job_modules
         self._job_names = job_names
@@ -139,12 +136,11 @@ class Host:
         operator moves the directory for a restore."""
         self._followed_member: tuple[int, Process] | None = None
         """The generation of the worker, and the member process whose lines it logs."""
-        self.fixed_role: Decision | None = None
+        self._fixed_role: Decision | None = None
         self.private_place: MemberPlace | None = None
-        self.run_on_thread: Callable[[str | None], None] = lambda _: None
-        self.run_for_requests: Callable[[], None] = lambda: None
+        self._run_on_thread = run_on_thread
+        self._run_for_requests: Callable[[], None] | None = None
         self.failure: str | None = None
-        self.answered: Answered | None = None
         self._creation_generation = generation()
         self._pinned_directory: Path | None = None
         self._run_roles: dict[int, ProcessRole] = {}
@@ -155,6 +151,25 @@ class Host:
         is attached."""
 
     # -- the role
+
+    @classmethod
+    def become_member_process(cls, server: Process | None) -> None:
+        """Make this process a member process for good. `server` becomes `server_of_member`."""
+        cls.is_member_process = True
+        cls.server_of_member = server
+
+    def stay_client(self, reason: str) -> None:
+        """Let no request or call give this process another role, even in a test."""
+        self._fixed_role = Decision(ProcessRole.CLIENT, reason)
+
+    def require_workers(self, run_for_requests: Callable[[], None] | None) -> None:
+        """Keep the member out of the processes that serve requests, whatever the settings are.
+
+        Args:
+            run_for_requests: starts the real member on a thread, where it can have no process.
+        """
+        self._workers = True
+        self._run_for_requests = run_for_requests
 
     @property
     def run_role(self) -> ProcessRole | None:
@@ -223,25 +238,32 @@ class Host:
         return facts
 
     @contextmanager
-    def running_as(self, decision: Decision) -> Generator[None]:
-        """Give this process a role for one run of the node."""
+    def running_as(
+        self, decision: Decision, private_place: MemberPlace | None = None
+    ) -> Generator[None]:
+        """Give this process a role for one run of the node, and perhaps a private place."""
         own_generation = generation()
         self._run_roles[own_generation] = decision.role
         self._log_role(decision)
+        if private_place is not None:
+            self.private_place = private_place
         try:
             yield
         finally:
+            if private_place is not None:
+                self.private_place = None
             del self._run_roles[own_generation]
 
     def serve(self, trigger: Trigger, caller: ProgramKind | None = None) -> None:
         """Choose the role for a request or a call, if this process is only a client so far."""
         if self.role is not ProcessRole.CLIENT:
             return
-        decision = self.fixed_role or decide(self.facts(trigger, caller))
+        decision = self._fixed_role or decide(self.facts(trigger, caller))
         if decision.role is ProcessRole.TEST:
-            self.run_on_thread(None)
+            self._run_on_thread()
         elif decision.role is ProcessRole.WORKER_WITHOUT_COPY and not HAS_MEMBER_PROCESS:
-            self.run_for_requests()
+            if self._run_for_requests is not None:
+                self._run_for_requests()
         elif self.private_place is None:  # else the parent of this fork runs the member
             self._log_role(decision)
             if decision.role is ProcessRole.WORKER_WITHOUT_COPY:
@@ -256,8 +278,8 @@ class Host:
     def _read_workers_setting(self) -> bool | None:
         if not HAS_MEMBER_PROCESS:  # one process runs the member, and a second one is refused
             return False
-        if self.workers is not None:
-            return self.workers
+        if self._workers is not None:
+            return self._workers
         text = os.environ.get("RAFTHTTP_WORKERS", "").strip()
         return _parse_workers_switch(text, "RAFTHTTP_WORKERS") if text else None
 
@@ -304,6 +326,10 @@ class Host:
                 raise
 
     # -- where the member is
+
+    def count_as_top_level(self, module: str, file: str) -> None:
+        """Treat the node as if it stood at the top of this module, and not in a function."""
+        self.origin = msgspec.structs.replace(self.origin, module=module, file=file, function=None)
 
     def settings(self) -> NodeSettings:
         """Return the node's arguments with the environment, or raise `ConfigError`."""
@@ -414,6 +440,12 @@ class Host:
         attached = self._lifelines.get(generation())
         return attached is not None and attached.wait(seconds)
 
+    def note_failure(self, cause: str | None) -> bool:
+        """Note why the member did not start, or None if it has. Return whether that is news."""
+        is_news = cause != self.failure
+        self.failure = cause
+        return is_news
+
     def announce(self, *, has_copy: bool) -> None:
         """Let the member of `rafthttp member` know of the application before its first request."""
         if not (Host.is_member_process or is_task_worker()) and self.reservation() is not None:
@@ -454,7 +486,12 @@ class Host:
                 urls_imported.set()
 
     def attach(
-        self, *, has_copy: bool, is_first: bool, stop: threading.Event | None = None
+        self,
+        *,
+        has_copy: bool,
+        is_first: bool,
+        stop: threading.Event | None = None,
+        answered: Answered | None = None,
     ) -> socket.socket:
         """Return a blocking connection to a member that is not outdated. Start one if necessary.
 
@@ -462,6 +499,7 @@ class Host:
             has_copy: see `Hello`.
             is_first: whether to raise if the web server's first member does not start.
             stop: ends the retries.
+            answered: joins the table of the member, for a process with a copy.
 
         Raises:
             ConfigError: no member can start, and `is_first` is true.
@@ -476,7 +514,7 @@ class Host:
         while not stop.is_set():
             try:
                 hello = self.hello(has_copy=has_copy, is_guest=is_guest)
-                sock = self._attach_or_launch(hello, stop)
+                sock = self._attach_or_launch(hello, stop, answered)
             except (ConfigError, OSError) as error:
                 is_member_missing = isinstance(error, _MustNotStartError)
                 if is_member_missing and time.monotonic() < wait_deadline:
@@ -488,9 +526,8 @@ class Host:
                 may_come_later = is_member_missing and self.run_role is ProcessRole.TASK_WORKER
                 if is_first and (is_guest or not is_restart) and not may_come_later:
                     raise ConfigError(str(error)) from None
-                if str(error) != self.failure:
+                if self.note_failure(str(error)):
                     _log.error("%s%s", NO_MEMBER, error)
-                self.failure = str(error)
                 pause = backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures)
                 stop.wait(LOOK_SECONDS if is_member_missing else pause)
                 if not is_member_missing:
@@ -500,7 +537,9 @@ class Host:
                 return sock
         raise ShutdownError("this worker is stopping")
 
-    def _attach_or_launch(self, hello: Hello, stop: threading.Event) -> socket.socket:
+    def _attach_or_launch(
+        self, hello: Hello, stop: threading.Event, answered: Answered | None
+    ) -> socket.socket:
         self.check()
         searching_since = time.time()
         # Stay connected to an outdated member until its successor serves, so that it does not end
@@ -509,11 +548,11 @@ class Host:
             while not stop.is_set():
                 place = self._own_place()
                 if hello.is_guest or self.reservation() is not None:
-                    return self._attach_only(place, hello, stop)
+                    return self._attach_only(place, hello, stop, answered)
                 place.prepare()
                 greeted_at = time.time()
                 server = hello.master or Process.of(hello.pid)
-                sock, welcome = greet(place, hello, stop, server, self.answered)
+                sock, welcome = greet(place, hello, stop, server, answered)
                 open_connection.close()
                 if sock is not None:
                     open_connection.enter_context(sock)
@@ -540,12 +579,12 @@ class Host:
         raise ShutdownError("this worker is stopping")
 
     def _attach_only(
-        self, place: MemberPlace, hello: Hello, stop: threading.Event
+        self, place: MemberPlace, hello: Hello, stop: threading.Event, answered: Answered | None
     ) -> socket.socket:
         """Attach without starting a member. Wait as long as another process will start one."""
         if not hello.is_guest:
             tell_supervisor()
-        sock, welcome = greet(place, hello, stop, None, self.answered)
+        sock, welcome = greet(place, hello, stop, None, answered)
         while sock is None:
             if not place.expects_member():
                 remedy = self.manual_start_advice() or f"{START_ADVICE}, or start the web server"
@@ -557,7 +596,7 @@ class Host:
                 raise _MustNotStartError(f"no member runs here. {remedy}")
             self.failure = None
             stop.wait(POLL_SECONDS)
-            sock, welcome = greet(place, hello, stop, None, self.answered)
+            sock, welcome = greet(place, hello, stop, None, answered)
         self._refusal = welcome.refusal
         if welcome.refusal is not None:
             sock.close()

@@ -17,14 +17,20 @@ class Gate:
 
     Attributes:
         serving: This has the parts of the node, or None while the node does not run.
-        check_start_up: While the web server has not opened its port, this refuses a call that
-            cannot succeed before, if the server is waiting for that call.
     """
 
     def __init__(self, make_refusal: Callable[[], Exception]) -> None:
         self._make_refusal = make_refusal
         self.serving: Serving | None = None
-        self.check_start_up: Callable[[Serving], None] | None = None
+        self._check_start_up: Callable[[Serving], bool] | None = None
+
+    def begin_start_up(self, check: Callable[[Serving], bool]) -> None:
+        """Pass each call that needs the other members to `check`, until it returns False.
+
+        While the web server has not opened its port, `check` refuses a call that cannot succeed
+        before, if the server is waiting for that call. It returns whether the start-up goes on.
+        """
+        self._check_start_up = check
 
     def for_call(self) -> Serving:
         """Return the parts of the running node, for a call from this event loop.
@@ -41,8 +47,8 @@ class Gate:
     def for_cluster_call(self) -> Serving:
         """Return the parts as `for_call` does, for a call that needs the other members."""
         serving = self.for_call()
-        if self.check_start_up is not None:
-            self.check_start_up(serving)
+        if self._check_start_up is not None and not self._check_start_up(serving):
+            self._check_start_up = None
         return serving
 
     def replicate(

@@ -8,17 +8,18 @@ of the earlier run would get those commands a second time.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from io import BytesIO
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.raft.errors import ConfigError, describe_error
+from rafthttp.raft.errors import ConfigError, ShutdownError, describe_error
 from rafthttp.raft.fsm import FSM
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import ReadIndex, Replicate, StateCalls
 from rafthttp.state.changes import Changes
+from rafthttp.state.encoding.call_sizes import UNLIMITED
 from rafthttp.state.expiring import Expiring
 from rafthttp.state.log_clock import LogClock
 from rafthttp.state.machine import StateMachine
@@ -108,15 +109,34 @@ class TypedState:
     """
 
     def __init__(
-        self, fsm: TypedFSM[Any], replicate: Replicate, read_index: ReadIndex, timeout: float
+        self,
+        fsm: TypedFSM[Any],
+        replicate: Replicate,
+        read_index: ReadIndex,
+        timeout: float,
+        size_bytes_max: int = UNLIMITED,
     ) -> None:
         self.fsm = fsm
-        self.calls = StateCalls(fsm, replicate, read_index, timeout)
+        self.calls = StateCalls(fsm, replicate, read_index, timeout, size_bytes_max)
         self.cluster: ClusterClient[ClusterState] = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
         is_expiring = isinstance(fsm.application, Expiring)
         self.clock = LogClock(fsm.application, self.calls) if is_expiring else None
         self.withheld: Callable[[], Withheld | None] = lambda: None
+
+    def follow_member(
+        self,
+        withheld: Callable[[], Withheld | None],
+        ask_for_release: Callable[[float], Awaitable[None]],
+    ) -> None:
+        """In a worker, let the member process decide about this copy and its release."""
+        self.withheld = withheld
+        self.calls.ask_for_release = ask_for_release
+
+    def end_run(self, error: ShutdownError) -> None:
+        """Stop withholding the copy of a node that has stopped, and fail the calls that wait."""
+        self.withheld = lambda: None
+        self.cluster.end_waits(error)
 
     def is_withheld_for_long(self) -> bool:
         """Return whether it is useless for a call to wait for the copy."""

@@ -22,12 +22,13 @@ ID_ALONE: Final = ServerID("n1")
 class MemberSetup:
     """How a node finds its members, and how they recognise each other: by a list and a secret.
 
-    Attributes:
+    Args:
         is_command: A command of `rafthttp` runs the node at a port of its own. It has an address
             and a directory even without any setting, so these do not show that a list is missing.
     """
 
-    is_command = False
+    def __init__(self, *, is_command: bool = False) -> None:
+        self._is_command = is_command
 
     def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
         """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
@@ -49,7 +50,9 @@ class MemberSetup:
             ConfigError: The node is new, and has the settings of a member, except for the list.
         """
         lacks_list = settings.address and settings.named_dir and not settings.members
-        if lacks_list and not (self.is_command or has_existing_state(stores.log, stores.snapshots)):
+        if lacks_list and not (
+            self._is_command or has_existing_state(stores.log, stores.snapshots)
+        ):
             raise ConfigError(
                 f"this node has the address {address} and the empty {stores.location}, but no list"
                 " of members, so it would begin a cluster of its own. Set RAFTHTTP_MEMBERS or pass"
@@ -73,6 +76,7 @@ class InMemory(MemberSetup):
     """
 
     def __init__(self) -> None:
+        super().__init__()
         self.opened: tuple[Stores, ServerID] | None = None
 
     async def stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:

@@ -88,8 +88,7 @@ class BetweenTests:
 
     def _forget_runs(self) -> None:
         self._first_request.reset()
-        self._runner.start_error = None
-        self._runner.caller_starts_jobs = False  # a lifespan that was left open has set it
+        self._runner.forget_starts()
 
     def _empty_state(self) -> None:
         """Empty `node.state`, which a test may read before the start that would do so."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import AbstractContextManager
 from typing import Final, Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
@@ -11,6 +12,7 @@ from rafthttp.host.passing import Passer
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.member.given_state import GivenState, TypedState
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.runner import Runner
 from rafthttp.raft.config import Config
 
@@ -34,6 +36,10 @@ class ProcessParts:
         self.passer: Final = passer
         self.given: Final = given
         self.typed: Final = typed
+
+    def running_as(self, mode: RunMode) -> AbstractContextManager[None]:
+        """Let each start and stop of the node follow `mode` during a block."""
+        return self.runner.running_as(mode)
 
 
 class ServedNode(Protocol):

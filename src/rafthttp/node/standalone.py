@@ -8,7 +8,6 @@ from typing import Any, Final
 import msgspec
 
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.member.standalone import StandaloneSetup, refuse_application
 from rafthttp.node.node import Node
 from rafthttp.node.options import NodeOptions
 
@@ -17,7 +16,10 @@ _CALL_SECONDS: Final = 10.0
 
 
 def create_node(flags: dict[str, Any]) -> Node[Any]:
-    """Return a node with these fields of `NodeOptions`. The environment has its other settings."""
+    """Return a node with these fields of `NodeOptions`. The environment has its other settings.
+
+    Run it in a mode from `without_application`.
+    """
     options = msgspec.convert(flags, NodeOptions)
     tls = None
     if options.tls_at_proxy:
@@ -32,9 +34,5 @@ def create_node(flags: dict[str, Any]) -> Node[Any]:
         call_timeout=_CALL_SECONDS,
     )
     # Each member process creates this node again, as if it stood at the top of this module.
-    node.process.host.origin = msgspec.structs.replace(
-        node.process.host.origin, module=__name__, file=os.path.realpath(__file__), function=None
-    )
-    node.process.runner.member_setup = StandaloneSetup()
-    node.process.runner.check_server = refuse_application
+    node.process.host.count_as_top_level(__name__, os.path.realpath(__file__))
     return node

@@ -19,6 +19,7 @@ from rafthttp.node.log_format import set_up_supervised_log
 from rafthttp.node.member_process.member import TICK_SECONDS, find_failure
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.member_process.standalone import complete_start, watch_joining
+from rafthttp.node.run_mode import RunMode, without_application
 from rafthttp.node.served import ServedNode
 from rafthttp.node.standalone import create_node
 from rafthttp.raft.errors import DirectoryInUseError, ShutdownError
@@ -46,7 +47,7 @@ def run_unsupervised(on_serving: Callable[[], None], **fields: Any) -> None:
     decision = Decision(ProcessRole.MEMBER_PROCESS, "`rafthttp member` runs it")
     # The port needs `add_reader`, which the default loop of Windows lacks.
     runner = asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)
-    with node.process.host.running_as(decision), runner:
+    with node.process.running_as(without_application(RunMode(role=decision))), runner:
         runner.run(member.run(on_serving))
 
 

@@ -17,6 +17,7 @@ from harness.waiting import until
 from rafthttp import Node, RaftError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies import snapshot_times
+from rafthttp.node.run_mode import RunMode
 from rafthttp.state.replica.snapshots import Snapshot
 
 
@@ -78,9 +79,9 @@ async def test_a_stop_keeps_its_time_limit_and_logs_the_missing_snapshot(
         while not threading.Event().wait(0.001):
             sink.flush()  # raises once the server gives up
 
-    monkeypatch.setattr("rafthttp.node.runner.STOP_SECONDS", 0.05)
-    with monkeypatch.context() as patch:
-        async with Node(release(), data_dir=tmp_path) as node:
+    node = Node(release(), data_dir=tmp_path)
+    with monkeypatch.context() as patch, node.process.running_as(RunMode(snapshot_seconds=0.05)):
+        async with node:
             await call(node, "order", "a", 1)
             patch.setattr(Snapshot, "persist", never_ends)
     assert "n1 stops without a snapshot: it did not fit into 0.05 s" in caplog.text

@@ -26,6 +26,7 @@ from rafthttp import (
 from rafthttp.http import Administrator, dial_tcp
 from rafthttp.member.membership import discovery, meetings, member
 from rafthttp.member.standalone import StandaloneSetup
+from rafthttp.node.run_mode import RunMode
 from rafthttp.raft import FileSnapshotStore, SqliteStore, restore_backup
 from rafthttp.raft.errors import DataDirectoryError
 
@@ -217,14 +218,12 @@ async def test_a_member_of_the_command_without_a_list_adds_nobody(tmp_path):
     """It lists itself, but only so that it is ready."""
     async with hosts_in(tmp_path) as hosts:
         alone = hosts.node(0, ())
-        setup = StandaloneSetup()
-        setup.is_command = True
-        alone.process.runner.member_setup = setup
         listener = socket.create_server(("127.0.0.1", int(hosts.addresses[0].split(":")[1])))
-        async with served(alone.mount(Starlette()), listener):
-            stranger = await hosts.start(1, [0, 1])
-            await until(lambda: "started without a list" in (stranger.join_error or ""))
-            assert len(alone.raft.get_configuration().configuration.servers) == 1
+        with alone.process.running_as(RunMode(setup=StandaloneSetup(is_command=True))):
+            async with served(alone.mount(Starlette()), listener):
+                stranger = await hosts.start(1, [0, 1])
+                await until(lambda: "started without a list" in (stranger.join_error or ""))
+                assert len(alone.raft.get_configuration().configuration.servers) == 1
 
 
 async def test_a_founder_that_began_again_while_its_cluster_was_down_stops_for_it(tmp_path):

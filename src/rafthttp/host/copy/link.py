@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.features.answered import Answered
 from rafthttp.host.copy.link_calls import LinkCalls
 from rafthttp.host.copy.state_copy import StateCopy
 from rafthttp.host.host import Host
@@ -61,6 +62,7 @@ class Link:
         tasks: owns the task that attaches again.
         timeout: seconds for a request without a timeout of its own.
         config: limits the size and the number of pending commands.
+        answered: joins the table of each member to which the copy attaches.
 
     Attributes:
         requests: sends commands and reads. They wait while there is no member.
@@ -77,8 +79,10 @@ class Link:
         tasks: BackgroundTasks,
         timeout: float,
         config: Config | None = None,
+        answered: Answered | None = None,
     ) -> None:
         self._host = host
+        self._answered = answered
         self._typed = typed
         self._tasks = tasks
         self._timeout = timeout
@@ -250,7 +254,13 @@ class Link:
         # The application may fill the loop's threads with calls that wait for the member.
         thread = Worker("rafthttp-attach")
         attaching = thread.begin(
-            partial(self._host.attach, has_copy=True, is_first=is_first, stop=self._stop)
+            partial(
+                self._host.attach,
+                has_copy=True,
+                is_first=is_first,
+                stop=self._stop,
+                answered=self._answered,
+            )
         )
         thread.finish()
         try:

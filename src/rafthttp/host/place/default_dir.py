@@ -47,10 +47,6 @@ class DefaultDir:
     Args:
         application: owns the node. A node of this library has none, and so no default directory.
         has_own_stores: whether the node was given a `log_store`.
-
-    Attributes:
-        is_served: whether the node serves others. If not, and a function has created it, it stays
-            in memory, because a program may run many such nodes.
     """
 
     is_member_of_test: ClassVar[bool] = False
@@ -58,11 +54,24 @@ class DefaultDir:
 
     def __init__(self, application: Application | None, *, has_own_stores: bool) -> None:
         self.application: Final = application
-        self.is_served = False
+        self._is_served = False
         self._has_own_stores = has_own_stores
         self._has_test_client = False
         if application is not None:
             _applications.add(application)
+
+    @classmethod
+    def become_member_of_test(cls) -> None:
+        """Count this process as a test for good; see `is_member_of_test`."""
+        cls.is_member_of_test = True
+
+    def note_served(self) -> None:
+        """Note that the node serves others.
+
+        Until then, a node that a function has created stays in memory, because a program may run
+        many such nodes.
+        """
+        self._is_served = True
 
     @property
     def is_in_test(self) -> bool:
@@ -127,7 +136,7 @@ class DefaultDir:
         application = self.application
         if not (application and application.has_file) or self._has_own_stores or self.is_in_test:
             return None
-        return application if application.is_top_level or self.is_served else None
+        return application if application.is_top_level or self._is_served else None
 
 
 def _refuse_other_data(application: Application) -> None:

@@ -17,9 +17,11 @@ from rafthttp.host.launch import LaunchOrder
 from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
+from rafthttp.host.role import Decision, ProcessRole
 from rafthttp.member.monitoring.poll import REPORT
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, HostMember
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError, RaftError
 
@@ -53,6 +55,14 @@ class AutomaticMember(HostMember):
         self._expected_worker = (Process.of(self._first_hello.pid), math.inf)
         """The member waits for this worker to attach, until this deadline."""
 
+    def make_mode(self) -> RunMode:
+        """Return the mode in whose block `check` and `run` must be called."""
+        return RunMode(
+            role=Decision(ProcessRole.MEMBER_PROCESS, "a worker has started it"),
+            settings=self._find_pinned_settings(),
+            caller_starts_jobs=self._first_hello.has_copy,  # such workers run the jobs
+        )
+
     def check(self) -> None:
         """Raise errors in the settings now, before the previous member is asked to stop."""
         if os.fspath(self._place.directory) != self._order.directory:
@@ -70,9 +80,6 @@ class AutomaticMember(HostMember):
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         del stack
-        self._node.process.runner.caller_starts_jobs = (
-            self._first_hello.has_copy
-        )  # such workers run the jobs
         return {messages.LOG: self._serve_log}
 
     def _report_start(self) -> None:

@@ -30,7 +30,7 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
         value = await _answer_question(parts, name, question)
     except RaftHttpError as error:
         return encode(Reply(failure=Failure.of(error)))
-    status = member_status(parts, delays_tasks=node.process.runner.delays_tasks)
+    status = member_status(parts, delays_tasks=node.process.runner.mode.delays_tasks())
     if isinstance(value, Obstacle):
         return encode(Reply(value.text, status=status, public_reason=value.public_reason))
     return encode(Reply(value, status=status))

@@ -63,7 +63,7 @@ class Control:
     def allow_migrations(self, typed: TypedFSM[Any] | None) -> None:
         """Keep the supervisor from taking a long migration of this process's copy for a hang."""
         if typed is not None:
-            typed.around_migration = self._reporting_meanwhile
+            typed.wrap_migrations(self._reporting_meanwhile)
 
     async def may_begin(self) -> bool:
         """Wait for the first order, and return whether this process is needed."""

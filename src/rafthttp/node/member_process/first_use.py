@@ -46,9 +46,11 @@ class FirstUse:
         self._own_hello = own
         self._supervision = supervision
         self._fsm = node.process.typed.fsm
-        self._fsm.waits_for_use = supervision.has_command
+        if supervision.has_command:
+            self._fsm.wait_for_use()
         has_imported_application = runner.has_wsgi or runner.has_mount
-        self._fsm.awaits_worker = supervision.awaits_worker and not has_imported_application
+        if supervision.awaits_worker and not has_imported_application:
+            self._fsm.delay_commands()
         self._serves_since: float | None = None
         self._booting: dict[Process, tuple[float, Hello]] = {}
         """The first greeting of each new worker, and its time."""
@@ -95,8 +97,9 @@ class FirstUse:
 
     def note_detached(self, hello: Hello) -> None:
         """Forget the use by an old ASGI worker, whose copy has prevented an activation so far."""
-        if hello.has_copy and not (self._is_new_worker(hello) or self._is_used_by_worker):
-            self._fsm.waits_for_use = self._supervision.has_command
+        is_old = not (self._is_new_worker(hello) or self._is_used_by_worker)
+        if hello.has_copy and is_old and self._supervision.has_command:
+            self._fsm.wait_for_use()
 
     def update(self) -> None:
         """Look at the workers, and end the delays that are over. The node must run."""
@@ -109,8 +112,7 @@ class FirstUse:
         waited_seconds = now - self._serves_since
         is_unused = fsm.waits_for_use and self._would_activate()
         if fsm.awaits_worker and not (is_unused and waited_seconds < _COMMANDS_SECONDS):
-            fsm.awaits_worker = False
-            fsm.cluster_waiters.wake()
+            fsm.resume_commands()
         delays_jobs = is_unused and waited_seconds < _JOBS_SECONDS
         if delays_jobs and not self.delays_jobs:
             _log.info(
@@ -119,7 +121,6 @@ class FirstUse:
                 _JOBS_SECONDS,
             )
         self.delays_jobs = delays_jobs
-        self._runner.delays_tasks = delays_jobs
 
     def _note_booting(self, hello: Hello) -> None:
         if not self._has_booted:

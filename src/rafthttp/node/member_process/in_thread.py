@@ -29,6 +29,7 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.green_threads import call_locked
@@ -129,21 +130,19 @@ class MemberThread:
         return mutex
 
     def _start_member(self, reason: str, *, is_asked: bool) -> None:
-        runner = self._node.process.runner
-        host = self._node.process.host
         place = MemberPlace(Path(tempfile.mkdtemp(prefix="rafthttp-test-", dir=temporary_parent())))
+        # A job would use Django's test database outside of the test's transaction.
+        is_django_test = "django.test" in sys.modules and (
+            is_asked or has_django_test_environment()
+        )
+        mode = RunMode(
+            role=Decision(ProcessRole.TEST, reason),
+            private_place=place,
+            caller_starts_jobs=is_django_test,
+        )
         with ExitStack() as stack:
             stack.callback(_remove_directory, generation(), place)
-            stack.enter_context(host.running_as(Decision(ProcessRole.TEST, reason)))
-            runner.use_memory(stack)
-            host.private_place = place
-            stack.callback(setattr, host, "private_place", None)
-            # A job would use Django's test database outside of the test's transaction.
-            is_django_test = "django.test" in sys.modules and (
-                is_asked or has_django_test_environment()
-            )
-            stack.callback(setattr, runner, "caller_starts_jobs", runner.caller_starts_jobs)
-            runner.caller_starts_jobs = is_django_test
+            stack.enter_context(self._node.process.running_as(mode))
             thread = LoopThread(self._open_parts)
             thread.start()
             stack.callback(thread.stop)

@@ -35,6 +35,7 @@ from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.http.validation import split_address
 from rafthttp.member.data_dirs import warn_of_kept_directory, write_link
 from rafthttp.member.parts import HAND_OVER_SECONDS, NodeParts
+from rafthttp.member.settings import NodeSettings
 from rafthttp.node.member_process.advertisements import make_advertisement, serve_advertisement
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
@@ -44,6 +45,7 @@ from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
@@ -106,6 +108,7 @@ class HostMember(ABC):
         self._first_hello = order.hello
         self._settings = node.process.host.settings()
         self._place = node.process.host.place()
+        self._configured_dir = MemberPlace.of(self._settings, order.origin).data_dir
         self._code = LoadedCode(order.hello, began, node.job.modules())
         self._feeds = Feeds(node)
         self._tasks = BackgroundTasks("the member process")
@@ -211,6 +214,10 @@ class HostMember(ABC):
     # -- what the two kinds of members decide
 
     @abstractmethod
+    def make_mode(self) -> RunMode:
+        """Return the mode in whose block `check` and `run` must be called."""
+
+    @abstractmethod
     async def _greet_predecessor(self) -> Welcome | None:
         """Ask the member that runs, if any, to stop for this one, after `_try_code`."""
 
@@ -303,13 +310,13 @@ class HostMember(ABC):
         crashes = Crashes()
         if last.server is not None and last.server.is_running():
             crashes = last.crashes.with_crash(now) if predecessor is None else last.crashes
-        pause = crashes.pause_left(now)
-        self._node.job.tasks_paused_until = asyncio.get_running_loop().time() + pause
+        self._node.job.pause_tasks(crashes.pause_left(now))
         server = self._first_hello.master or Process.of(self._first_hello.pid)
         return LastMember(server, crashes, self._extra_stop_seconds)
 
     async def _start_node(self, *, has_predecessor: bool) -> None:
-        self._keep_data_dir()
+        if self._place.data_dir != self._configured_dir:
+            warn_of_kept_directory(self._place.data_dir, self._configured_dir)
         deadline = time.monotonic() + (
             STOP_SECONDS_MAX if has_predecessor else _OTHER_PROCESS_SECONDS
         )
@@ -331,19 +338,15 @@ class HostMember(ABC):
             await asyncio.sleep(_POLL_SECONDS)
             starting.note_progress(self._node.process.runner.start_progress())
 
-    def _keep_data_dir(self) -> None:
-        """Keep the data directory with which the web server began, even if the settings differ."""
-        runner = self._node.process.runner
-        pinned_dir = self._place.data_dir
-        configured_dir = MemberPlace.of(self._settings, self._order.origin).data_dir
-        if pinned_dir != configured_dir:
-            settings = replace(
-                runner.arguments.settings,
-                data_dir=pinned_dir,
-                has_default_dir=self._place.is_default,
-            )
-            runner.arguments = replace(runner.arguments, settings=settings)
-            warn_of_kept_directory(pinned_dir, configured_dir)
+    def _find_pinned_settings(self) -> NodeSettings | None:
+        """Return settings that keep the web server's first data directory, if the node's do not."""
+        if self._place.data_dir == self._configured_dir:
+            return None
+        return replace(
+            self._node.process.runner.arguments.settings,
+            data_dir=self._place.data_dir,
+            has_default_dir=self._place.is_default,
+        )
 
     def _report_start(self) -> None:
         _log.info("%s: the member runs in process %d", self._name, os.getpid())

@@ -11,6 +11,7 @@ from rafthttp.host.protocol.messages import Hello
 from rafthttp.interpreter.collector import collect_rarely
 from rafthttp.node.member_process.member import TICK_SECONDS
 from rafthttp.node.member_process.supervised import SupervisedMember
+from rafthttp.node.run_mode import RunMode, without_application
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
 
@@ -44,6 +45,10 @@ class StandaloneMember(SupervisedMember):
     """
 
     _needs_guard = False
+
+    def make_mode(self) -> RunMode:
+        """Return the mode in whose block `check` and `supervise` must be called."""
+        return without_application(super().make_mode())
 
     async def _start_node(self, *, has_predecessor: bool) -> None:
         await super()._start_node(has_predecessor=has_predecessor)

@@ -13,9 +13,8 @@ from rafthttp.raft.errors import ShutdownError
 
 def status_of(node: ServedNode) -> bytes:
     """Return the encoded status of a node, or raise `ShutdownError` if it does not run."""
-    return encode(
-        member_status(node.process.runner.parts(), delays_tasks=node.process.runner.delays_tasks)
-    )
+    runner = node.process.runner
+    return encode(member_status(runner.parts(), delays_tasks=runner.mode.delays_tasks()))
 
 
 def member_status(parts: NodeParts, *, delays_tasks: bool) -> MemberStatus:

@@ -24,11 +24,14 @@ from rafthttp.host.place.place import Reservation
 from rafthttp.host.place.starting import Starting, is_locked
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, ProcessReport, Welcome
+from rafthttp.host.role import Decision, ProcessRole
+from rafthttp.member.member_setup import MemberSetup
 from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, HostMember
 from rafthttp.node.member_process.own_port import OwnPort
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.raft import is_only_voter
@@ -86,6 +89,16 @@ class SupervisedMember(HostMember):
         self._asgi_deadline = math.inf
         """If no ASGI worker has appeared by this time, the member assumes that there is none."""
         self._seen_node_files = {hello.file, ""}
+
+    def make_mode(self) -> RunMode:
+        """Return the mode in whose block `check` and `supervise` must be called."""
+        return RunMode(
+            role=Decision(ProcessRole.MEMBER_PROCESS, "`rafthttp member` runs it"),
+            settings=self._find_pinned_settings(),
+            setup=MemberSetup(is_command=self._port is not None),
+            caller_starts_jobs=True,  # leaves the jobs to `_start_or_stop_jobs`
+            delays_tasks=lambda: self._first_use.delays_jobs,
+        )
 
     async def supervise(self, on_stopping: Callable[[float], None]) -> None:
         """Ask the supervisor whether this member is needed, and run it if so."""
@@ -161,8 +174,6 @@ class SupervisedMember(HostMember):
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         runner = self._node.process.runner
-        runner.member_setup.is_command = self._port is not None
-        runner.caller_starts_jobs = True  # leaves the jobs to `_start_or_stop_jobs`
         self._jobs_in_workers = (self._place.reservation() or Reservation()).jobs_in_workers
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
             # A Django project may have a wsgi.py and an asgi.py. Only the first was imported then.

@@ -25,6 +25,7 @@ from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.memory_reserve import MemoryReserve
 from rafthttp.node.member_process.task_lifespan import running_lifespan
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.tasks import start_task
@@ -102,10 +103,11 @@ class TaskWorker:
 
     async def _run_node(self, stack: AsyncExitStack) -> NoReturn:
         node = self._node
-        node.process.runner.caller_starts_jobs = True  # `_follow_member` starts the tasks
+        # `_follow_member` starts the tasks.
+        mode = RunMode(caller_starts_jobs=True, task_settings=self._settings)
+        stack.enter_context(node.process.running_as(mode))
         await node.start()
         stack.push_async_callback(node.stop)
-        node.job.task_settings = self._settings
         if (name := self._supervision.lifespan) is not None:
             # Only the command line names the application.
             await stack.enter_async_context(running_lifespan(pkgutil.resolve_name(name), name))
@@ -164,7 +166,7 @@ class TaskWorker:
             return
         if self._control.report.is_retiring:
             if not runner.has_healthy_runs:
-                self._node.job.task_settings = TaskSettings()  # no task is worth a longer wait
+                self._node.job.shorten_stop()  # no task is worth a longer wait
                 self.terminate()
         elif runner.is_stuck(STUCK_SECONDS):
             _log.warning(

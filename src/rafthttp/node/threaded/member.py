@@ -18,6 +18,7 @@ from rafthttp.interpreter.exit_hooks import at_exit, cancel_at_exit
 from rafthttp.node.loop_thread import LoopThread
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.run_mode import RunMode
 from rafthttp.node.served import ServedNode
 from rafthttp.node.threaded.http_server import OWN_PORT_ADVICE, SharedPort
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftHttpError, ShutdownError
@@ -58,7 +59,6 @@ class ThreadedMember:
                 "this node is running. Use one block of `node.in_thread()` at a time, and none"
                 " beside `with node:`, `async with node:` or the lifespan of an application"
             )
-        self._node.process.host.default_dir.is_served = True
         self._passed = PassedSockets(self._node)
         self._thread = LoopThread(self._open_parts)
         with ShortTraceback(RaftHttpError):
@@ -126,6 +126,7 @@ class ThreadedMember:
 
     async def _open_parts(self, stack: AsyncExitStack) -> None:
         node = self._node
+        stack.enter_context(node.process.running_as(RunMode(is_served=True)))
         # The connections outlast the node, so that a leader can hand over.
         stack.push_async_callback(self._passed.close)
         if given_role() is not ProcessRole.TEST:

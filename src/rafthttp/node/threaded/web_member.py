@@ -41,11 +41,10 @@ class WebMember:
                 self._start()
             except Exception as error:  # noqa: BLE001 - the application's other routes go on
                 self._retry_at = monotonic() + RETRY_SECONDS
-                if str(error) != host.failure:
+                if host.note_failure(str(error)):
                     _log.error(START_FAILED, error, exc_info=not isinstance(error, RaftHttpError))
-                host.failure = str(error)
             else:
-                host.failure = None
+                host.note_failure(None)
 
     def _start(self) -> None:
         if not self._has_prepared_jobs:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
-from rafthttp.host.passing import Passer
 from rafthttp.host.role import ProcessRole
 from rafthttp.http.details import MAY_SEE_DETAILS
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
@@ -40,15 +39,14 @@ class Endpoint:
         node: ServedNode,
         runner: Runner,
         first_request: FirstRequest,
-        passer: Passer,
+        passer: AsgiPasser,
     ) -> None:
         self._node = node
         self._first_request = first_request
-        self._host = passer.host
-        self._passer = AsgiPasser(passer)
+        self._host = node.process.host
+        self._passer = passer
         self._own_paths = (node.path, *probe_paths(node.path))
         self._runner = runner
-        runner.end_passing_threads = self._passer.end_threads
 
     async def __call__(
         self,

@@ -122,7 +122,6 @@ class FirstRequest:
         self._ended_loop = None
         await self._wait_for_start()
         self.give_up()
-        self._runner.start_error = None
         serving = self._runner.serving
         return was_in_charge and serving is not None and serving.loop is asyncio.get_running_loop()
 
@@ -135,15 +134,14 @@ class FirstRequest:
         runner = self._runner
         if not self._is_in_charge:
             return
+        earlier_error = runner.start_error
         try:
-            await runner.start(caller)
+            await runner.start_for_request(caller)
         except Exception as error:  # noqa: BLE001 - the application's other routes go on
             self._retry_at = monotonic() + RETRY_SECONDS
-            if str(error) != runner.start_error:
+            if str(error) != earlier_error:
                 _log.error(START_FAILED, error, exc_info=not isinstance(error, RaftHttpError))
-            runner.start_error = str(error)
             return
-        runner.start_error = None
         self._quiet_access_log.close()
         self._quiet_access_log.enter_context(without_routine_requests(self._endpoint_path))
         if runner.running is not None:

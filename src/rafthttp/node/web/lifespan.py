@@ -15,6 +15,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -137,7 +138,7 @@ class Lifespan:
         node = self._node
         runner = self._runner
         has_copy = runner.mount_has_copy
-        if has_copy and runner.caller_starts_jobs:
+        if has_copy and runner.mode.caller_starts_jobs:
             yield nullcontext()
             return
         announce = partial(node.process.host.announce_start_up, has_copy=has_copy)
@@ -162,8 +163,9 @@ class Lifespan:
                 runner.end_passing_threads()
             return
         async with AsyncExitStack() as stack:
-            runner.caller_starts_jobs = True
-            stack.callback(setattr, runner, "caller_starts_jobs", False)
+            # The web server may run inside the block of another mode, which keeps the role.
+            mode = replace(runner.mode, role=None, caller_starts_jobs=True)
+            stack.enter_context(node.process.running_as(mode))
             stack.enter_context(without_routine_requests(node.path))
             await node.start()
             stack.callback(self._first_request.resume_on_other_loops)

@@ -1,7 +1,7 @@
 """`TestCluster`: your own application as several processes that form one cluster.
 
-For tests, and for `rafthttp dev`. The application is not changed: each process gets its settings
-from the variables that `Node` reads.
+For tests, and for `rafthttp dev` and `rafthttp cluster`. The application is not changed: each
+process gets its settings from the variables that `Node` reads.
 """
 
 from __future__ import annotations
@@ -54,6 +54,10 @@ _CLIENT: Final = re.compile(r"client-(\d+)@")
 """The name with which a `Client` signs has the id of its process."""
 
 
+class UnusablePortError(RuntimeError):
+    """No member can listen at one of the given ports."""
+
+
 class TestCluster:
     """Runs an application as several members of a cluster, as long as its `async with` block.
 
@@ -86,6 +90,11 @@ class TestCluster:
     """
 
     __test__ = False  # it is no test, although pytest would take it for one
+
+    _has_relays = True
+    """Whether the members reach each other through relays at free ports, as `partition` needs."""
+    _directory: Path
+    """The temporary directory of the cluster, from its start on."""
 
     def __init__(
         self,
@@ -130,18 +139,19 @@ class TestCluster:
             _check_free(port)
         async with AsyncExitStack() as stack:
             directory = stack.enter_context(temporary_directory())
+            self._directory = directory
             stack.push_async_callback(self._close)
             ports = stack.enter_context(_free_ports(2 * self._size))
-            relayed = ports[self._size :]
-            settings = self._form(directory, [f"127.0.0.1:{port}" for port in relayed])
-            for own, port, environment in zip(
-                self._ports or ports[: self._size], relayed, settings, strict=True
-            ):
+            own_ports = self._ports or ports[: self._size]
+            member_ports = ports[self._size :] if self._has_relays else own_ports
+            settings = self._form(directory, [f"127.0.0.1:{port}" for port in member_ports])
+            for own, port, environment in zip(own_ports, member_ports, settings, strict=True):
                 name = environment["RAFTHTTP_ID"]
-                relay_type = MemberRelay if HAS_UNIX_SOCKET_RULES else RelayOnThread
-                relay = relay_type(own, partial(self._is_cut, name))
-                await relay.listen(port)
-                self._relays.append(relay)
+                if self._has_relays:
+                    relay_type = MemberRelay if HAS_UNIX_SOCKET_RULES else RelayOnThread
+                    relay = relay_type(own, partial(self._is_cut, name))
+                    await relay.listen(port)
+                    self._relays.append(relay)
                 self.members[name] = Member(
                     name, f"http://127.0.0.1:{own}", self._app, {**self._environment, **environment}
                 )
@@ -171,6 +181,11 @@ class TestCluster:
     def _form(self, directory: Path, addresses: list[str]) -> list[dict[str, str]]:
         return form_cluster(directory, addresses)
 
+    def _python_arguments(self, member: Member) -> list[str]:
+        """Return the arguments with which Python runs the server of a member."""
+        port = member.url.rpartition(":")[2]
+        return ["-m", "rafthttp.testing.hosts.application", member.app, port, str(self._workers)]
+
     async def stop_all(self) -> None:
         """Stop all members as a service manager does, and delete their data."""
         await self._stack.aclose()
@@ -192,12 +207,10 @@ class TestCluster:
         if member.group is not None:
             await member.group.kill()  # what a server has left that ended by itself
         member.app = _target(app) if app else member.app
-        directory = Path(f"{member.environment['RAFTHTTP_DATA_DIR']}.processes")
-        port = member.url.rpartition(":")[2]
         member.start_output = []
         start_group = UnixGroup.start if HAS_UNIX_SIGNALS else WindowsGroup.start
         member.group = group = await start_group(
-            ["-m", "rafthttp.testing.hosts.application", member.app, port, str(self._workers)],
+            self._python_arguments(member),
             {
                 **os.environ,
                 "PYTHONPATH": os.pathsep.join(sys.path),  # so that it finds the same modules
@@ -206,7 +219,7 @@ class TestCluster:
                 "RAFTHTTP_READS_DIR": "",  # the directory belongs to the real member
                 **member.environment,
             },
-            directory,
+            self._directory / f"{member.id}.processes",
             partial(self._on_line, member),
         )
         member.process, member.reading, member.paused = group.server, group.reading, False
@@ -443,7 +456,7 @@ def _check_free(port: int) -> None:
             probe.bind(("127.0.0.1", port))
         except (OSError, OverflowError) as error:
             reason = getattr(error, "strerror", None) or "there is no such port"
-            raise RuntimeError(
+            raise UnusablePortError(
                 f"cannot listen on 127.0.0.1:{port}: {reason}. Stop the program that has this port,"
                 " or choose other ports"
             ) from None

@@ -38,6 +38,7 @@ class Running:
         return self.text()
 
     def children(self) -> list[int]:
+        """Return the ids of the members' processes, and of their guards."""
         path = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
         return [int(pid) for pid in path.read_text().split()]
 
@@ -54,7 +55,7 @@ def running_cluster(tmp_path: Path, *options: str) -> Generator[Running]:
     running = Running(process, output, port)
     children: list[int] = []
     try:
-        wait_until(lambda: len(running.children()) == 3, "three processes")
+        wait_until(lambda: len(running.children()) == 6, "three members, each with a guard")
         children = running.children()
         yield running
     finally:
@@ -119,12 +120,11 @@ def test_a_killed_parent_leaves_no_orphans(tmp_path: Path) -> None:
 
 def test_a_dead_child_is_reported_and_the_others_go_on(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as running:
-        running.wait_until_introduced()
-        victim = running.children()[2]
+        *others, victim = map(int, re.findall(r"  pid (\d+)", running.wait_until_introduced()))
         os.kill(victim, signal.SIGKILL)
         wait_until(lambda: "n3 was killed by SIGKILL" in running.text(), "the report")
         assert running.process.poll() is None
-        assert len(running.children()) == 2
+        assert list(map(is_alive, others)) == [True, True]
 
 
 def test_a_port_in_use_is_reported_in_one_line(tmp_path: Path) -> None:
@@ -139,7 +139,8 @@ def test_a_port_in_use_is_reported_in_one_line(tmp_path: Path) -> None:
         )
         assert second.returncode == 1
         (line,) = second.stderr.splitlines()
-        assert "address already in use; choose another with --port (make run PORT=...)" in line
+        assert f"127.0.0.1:{first.port}: Address already in use" in line
+        assert line.endswith("choose other ports with --port (make run PORT=...)")
 
 
 @pytest.mark.gate
@@ -174,6 +175,7 @@ def test_the_next_run_finds_the_data_also_if_the_first_node_lost_its_own(tmp_pat
         curl(first.port, "-X", "PUT", "--data-binary", "value")
         first.process.terminate()
         assert first.process.wait(TIMEOUT_SECONDS) == 0
+    assert "n1 stopped" in (tmp_path / "data" / "n1.log").read_text()
     for options, says in (
         (("--port", str(first.port - 1)), f"use --port {first.port}"),
         (("--port", str(first.port), "--nodes", "2"), "use --nodes 3"),

@@ -8,16 +8,15 @@ import os
 import shlex
 import sys
 from collections.abc import Awaitable, Callable, Generator
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from contextlib import contextmanager
 from typing import Final
 
+from rafthttp.cli.local_cluster import UsersCluster, running
 from rafthttp.cli.options import (
     number,
     number_between,
 )
 from rafthttp.cli.output import (
-    CommandFailedError,
     note,
     out,
     out_lines,
@@ -25,7 +24,6 @@ from rafthttp.cli.output import (
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.terminal import reading_keys, stop_on_signals
-from rafthttp.http.security.secret_files import copy_shared_secret
 from rafthttp.system import HAS_ESCAPE_SEQUENCES, HAS_POSIX_SHELL, HAS_UNIX_SIGNALS
 from rafthttp.testing.hosts.failures import may_begin_failure
 from rafthttp.testing.processes import TestCluster
@@ -38,14 +36,6 @@ _KEYS_OF_WORKERS: Final = (
     "  w and 1   kill one worker of n1",
     "  m and 1   kill only the member process of n1",
 )
-
-
-class _UsersCluster(TestCluster):
-    """Has the secret that this user's commands and clients find, as `rafthttp cluster` has."""
-
-    def _form(self, directory: Path, addresses: list[str]) -> list[dict[str, str]]:
-        copy_shared_secret(directory / "secret")  # where `form_cluster` looks for it
-        return super()._form(directory, addresses)
 
 
 def dev_options(parser: Parser) -> None:
@@ -124,29 +114,16 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
             stop.set()
 
     output = _StartOutput(show)
-    cluster = _UsersCluster(
+    cluster = UsersCluster(
         app, nodes, workers=workers, ports=range(port, port + nodes), on_output=output.add
     )
-    starting = asyncio.create_task(cluster.__aenter__())
-    stopped = asyncio.create_task(stop.wait())
-    try:
-        await asyncio.wait({starting, stopped}, return_when=asyncio.FIRST_COMPLETED)
-        if stopped.done():
+    async with running(cluster, stop, lambda error: _explain(error, cluster, output)):
+        if stop.is_set():
             return
-        try:
-            starting.result()
-        except (RuntimeError, TimeoutError) as error:
-            raise CommandFailedError(_explain(error, cluster, output)) from None
         output.release()
         _print_introduction(cluster)
         with _keys(cluster, stop):
-            await stopped
-    finally:
-        starting.cancel()
-        with suppress(asyncio.CancelledError, Exception):
-            await starting
-        stopped.cancel()
-        await cluster.stop_all()
+            await stop.wait()
 
 
 def _print_introduction(cluster: TestCluster) -> None:

@@ -405,8 +405,8 @@ async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
     ("options", "text"),
     [
         ({"SSL": True}, "the option tls"),
-        ({"STALE": "false"}, "True or False"),
-        ({"local_reads": "0"}, "LOCAL_READS is '0'; it must be True or False"),
+        ({"STALE": 2}, "True or False"),
+        ({"local_reads": "never"}, "local_reads is 'never'; it must be one of"),
         ({"NAMESPACE": ""}, "must be text"),
         ({"SIZE_MAX": "much"}, "size_max"),
         ({"SIZE_MAX": {"page": "1GiB"}}, "sessions, counters, pages, other"),

@@ -184,9 +184,9 @@ def test_call_timeout_is_the_new_name_of_timeout():
         cache_with(CALL_TIMEOUT=2, TIMEOUT=300)
 
 
-def test_text_does_not_switch_the_option():
+def test_a_number_does_not_switch_the_option():
     with pytest.raises(ImproperlyConfigured, match="True or False"):
-        cache_with(IGNORE_EXCEPTIONS="False")
+        cache_with(IGNORE_EXCEPTIONS=2)
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from harness.processes.program import Program
 
 WITHOUT_POSIX = """
 import asyncio, multiprocessing, os, shutil, signal, socket, sqlite3, ssl, sys, tempfile, time, uuid
-import select, starlette.applications, uvicorn, zoneinfo
+import psutil, select, starlette.applications, uvicorn, zoneinfo
 
 loop = asyncio.new_event_loop()
 sys.platform = "win32"

@@ -1,4 +1,4 @@
-"""The tests for stores find broken stores, and pass for the store of the how-to page."""
+"""The tests for stores find broken stores, and pass for the store of the manual."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from harness.pages.markdown import ROOT
 from harness.systems.macos import Mac
 
 JOURNEYS = {
-    "application": "test_tutorial.py::test_fastapi_from_a_new_environment_to_three_hosts",
+    "fastapi": "test_tutorial.py::test_fastapi_from_a_new_environment_to_three_hosts",
     "flask": "test_tutorial.py::test_flask_from_an_empty_directory_to_three_hosts",
     "django": "test_django_tutorial.py::test_from_startproject_to_three_hosts",
     "cluster": "test_tutorial.py::test_a_cluster_in_five_minutes",
@@ -88,7 +88,8 @@ def test_the_imitation_is_in_force_even_for_the_commands_of_a_tutorial(mac):
 
 
 def test_each_tutorial_has_a_journey():
-    assert set(JOURNEYS) == {page.stem for page in (ROOT / "docs/tutorial").glob("*.md")}
+    pages = {page.stem for page in (ROOT / "docs/start").glob("*.md")}
+    assert pages - set(JOURNEYS) == {"install", "guarantees", "alternatives"}
 
 
 @pytest.mark.parametrize("tutorial", JOURNEYS)

@@ -423,12 +423,12 @@ def test_a_switch_beside_the_options_is_not_ignored():
         Cache("", {"LOCAL_READS": False})
 
 
-def test_without_django_the_import_names_the_extra(monkeypatch):
+def test_without_django_the_import_names_the_library(monkeypatch):
     for name in list(sys.modules):
         if name.startswith(("django.", "rafthttp.contrib.django")):
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "django", None)
-    with pytest.raises(ImportError, match=r"pip install 'raft-http\[django\]'"):
+    with pytest.raises(ImportError, match="pip install django"):
         importlib.import_module("rafthttp.contrib.django")
 
 

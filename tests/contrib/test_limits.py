@@ -264,9 +264,9 @@ async def test_the_cause_of_a_failed_call_is_logged_but_not_without_end(
     assert caplog.text.count("failed: ConfigError: RAFTHTTP_ROLE") == BURST_LINES
 
 
-def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "limits", None)
-    with pytest.raises(ImportError, match=r"pip install 'raft-http\[limits\]'"):
+    with pytest.raises(ImportError, match="pip install 'limits"):
         runpy.run_path(adapter.__file__)
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import rafthttp
+from harness.pages import block
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Node
@@ -93,11 +94,10 @@ def test_the_late_end_of_an_earlier_tests_block_leaves_the_present_mode():
         assert not process.runner.mode.hands_over
 
 
+@pytest.mark.slow
 async def test_the_recipe_starts_the_jobs_after_its_own_start_up(tmp_path):
-    page = (Path(__file__).parents[2] / "docs/internals/recipes.md").read_text("utf-8")
-    code = page.partition("## Add a way to start a member")[2].split("```")[1]
     recipe = {}
-    exec(code.removeprefix("python"), recipe)
+    exec(block("docs/internals/recipes.md", "run_in_kiosk"), recipe)
     node = Node(Empty, data_dir=tmp_path)
     events = []
 

@@ -1,6 +1,6 @@
 """The models of leases and readmission hold within their bounds, and break without a rule.
 
-`make wide PART=models` runs this file. docs/reliability.md has the same bounds.
+`make wide PART=models` runs this file. docs/internals/simulations.md has the same bounds.
 """
 
 import pytest

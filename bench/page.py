@@ -26,8 +26,8 @@ _BUILDS: Final = {"interpreted": "plain Python", "compiled": "compiled"}
 _CALL_HEADS: Final = ("one call at a time, ms", "on the leader", "on a follower", "Redis")
 _SINGLE_CLIENT_HEADS: Final = ("one client, ms a call", "plain Python", "the other system")
 _HEADLINE_FIGURES: Final = (
-    *("one_member", "container_reads", "queues", "idle", "idle_day", "failover"),
-    *("vanished_host", "member_kill", "lease_faults", "large_state", "expiry", "aged_costs"),
+    *("queues", "idle", "failover", "vanished_host", "member_kill", "lease_faults"),
+    "large_state",
 )
 """`docs/performance.md` has the tables of these figures, in this order."""
 _COLORS: Final = ("#4477aa", "#ee9944")

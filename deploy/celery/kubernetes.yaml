@@ -1,6 +1,6 @@
 # Three members without an application, for the cache, locks, queues and broadcasts.
 # For your own application, change `image` and `command`.
-# See docs/deploy/kubernetes.md.
+# See ../kubernetes/README.md.
 # A test checks that this is what ../helm renders.
 apiVersion: apps/v1
 kind: StatefulSet

@@ -1,5 +1,5 @@
 # Three pods, in each of which nginx ends TLS and passes on to gunicorn. A further container runs the
-# tasks. Change `image` and `command` of member and worker. See docs/deploy/kubernetes.md.
+# tasks. Change `image` and `command` of member and worker. See ../kubernetes/README.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

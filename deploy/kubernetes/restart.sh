@@ -1,6 +1,6 @@
 #!/bin/sh
 # Replace the members' pods one at a time, each only while all members are ready.
-# Arguments, such as `--namespace NAME`, are passed to kubectl. See docs/deploy/kubernetes.md.
+# Arguments, such as `--namespace NAME`, are passed to kubectl. See README.md.
 set -eu
 name=rafthttp
 replicas=$(kubectl "$@" get "statefulset/$name" -o 'jsonpath={.spec.replicas}')

@@ -1,5 +1,5 @@
 # The volume of the first member, and a pod with it, for `rafthttp restore` or `rafthttp recover`.
-# Apply this only while that member is stopped: see docs/deploy/kubernetes.md.
+# Apply this only while that member is stopped: see README.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

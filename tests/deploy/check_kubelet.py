@@ -20,6 +20,7 @@ from harness.pages.markdown import ROOT
 
 SYSTEMD = "docs/deploy/systemd.md"
 KUBERNETES = "docs/deploy/kubernetes.md"
+WITHOUT_HELM = "deploy/kubernetes/README.md"
 
 # The node has one processor and 4 GiB.
 VALUES = """
@@ -174,7 +175,7 @@ def gunicorn(node):
         sed -i 's/replicas: 3/replicas: 1/; s/,rafthttp-1.*443//; /minDomains/d' \\
             deploy/gunicorn/kubernetes.yaml
     """)
-    node.follow(block(KUBERNETES, "rafthttp-nginx"))
+    node.follow(block(WITHOUT_HELM, "rafthttp-nginx"))
     wait_until_ready(node, 1)
 
 

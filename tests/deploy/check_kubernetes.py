@@ -29,6 +29,7 @@ from harness.releases.library import PREVIOUS, PREVIOUS_NUMBER
 from rafthttp.version import VERSION
 
 GUIDE = "docs/deploy/kubernetes.md"
+WITHOUT_HELM = "deploy/kubernetes/README.md"
 TLS = "docs/deploy/tls.md"
 KEY_VALUE = "docs/embed/key-value.md"
 
@@ -535,7 +536,7 @@ class TestRepairs:
 
 
 def install_manifest(cluster, path=MANIFEST):
-    follow(cluster, replace(block(GUIDE, "kubectl apply -f deploy/celery"), MANIFEST, path))
+    follow(cluster, replace(block(WITHOUT_HELM, "kubectl apply -f deploy/celery"), MANIFEST, path))
     members = Members(cluster)
     members.wait_until_complete()
     return members
@@ -574,12 +575,12 @@ class TestManifests:
     def test_upgrade_from_the_previous_release(self, start, path):
         cluster = start()
         members, load = install_previous_release(cluster, path)
-        console = block(GUIDE, "restart.sh")
+        console = block(WITHOUT_HELM, "restart.sh")
         if path == KEY_VALUE_MANIFEST:
             console = block(KEY_VALUE, "kubectl apply") + console.partition("\n")[2]
         follow(cluster, console)
         if path == MANIFEST:
-            follow(cluster, block(GUIDE, "release wait"))
+            follow(cluster, block(WITHOUT_HELM, "release wait"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
         load.assert_nothing_lost()
@@ -596,7 +597,9 @@ class TestManifests:
         ask_till(cluster, "rafthttp-0", "POST", "/sales")
         container["env"].append(EUROS)
         cluster.write(MANIFEST, yaml.safe_dump_all(objects))
-        assert "Active: release 2" in follow(cluster, block(GUIDE, "--drain\n$ kubectl apply"))
+        assert "Active: release 2" in follow(
+            cluster, block(WITHOUT_HELM, "--drain\n$ kubectl apply")
+        )
         assert_booted_with_euros(cluster, members)
         load.assert_nothing_lost()
 
@@ -613,7 +616,7 @@ class TestManifests:
     def test_move_the_previous_release_to_the_chart(self, start):
         cluster = start()
         members, load = install_previous_release(cluster, MANIFEST)
-        follow(cluster, block(GUIDE, "--take-ownership"))
+        follow(cluster, block(WITHOUT_HELM, "--take-ownership"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
         set_values(cluster, image=NEXT_MEMBER_IMAGE)
@@ -625,9 +628,9 @@ class TestManifests:
         cluster = start()
         members = Members(cluster)
         set_member_count(cluster, 1)
-        cluster.follow(replace(block(GUIDE, "kubectl apply -f deploy/celery"), "=3 ", "=1 "))
+        cluster.follow(replace(block(WITHOUT_HELM, "kubectl apply -f deploy/celery"), "=3 ", "=1 "))
         load = start_load(cluster)
-        apply, restart = commands_of(block(GUIDE, "restart.sh")).splitlines()
+        apply, restart = commands_of(block(WITHOUT_HELM, "restart.sh")).splitlines()
         set_member_count(cluster, 3)
         with load.outage():
             cluster.run(f"{apply}\nkubectl delete pod rafthttp-0")
@@ -650,7 +653,7 @@ class TestManifests:
         load = start_load(cluster)
         with load.outage():
             lose_all_volumes_but_that_of_member_1(cluster, members)
-            follow(cluster, block(GUIDE, "--replicas=0"))
+            follow(cluster, block(WITHOUT_HELM, "--replicas=0"))
         members.wait_until_complete()
 
         # The copy has the same secret, so only the clients themselves keep the clusters apart.
@@ -660,7 +663,7 @@ class TestManifests:
             kubectl config set-context --current --namespace copy
             kubectl create secret generic rafthttp --from-file=secret --from-file=tokens
         """)
-        follow(cluster, block(GUIDE, "rafthttp-restore -- rafthttp restore"))
+        follow(cluster, block(WITHOUT_HELM, "rafthttp-restore -- rafthttp restore"))
         members.wait_until_complete()
         cluster.run("kubectl config set-context --current --namespace default")
         restored = load.collect_parked(CELERY_BROKER_URL="rafthttp://rafthttp.copy:8101")

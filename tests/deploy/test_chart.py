@@ -405,9 +405,7 @@ def test_the_guide_names_only_objects_that_its_values_and_flags_render():
     for code in blocks(GUIDE, "yaml"):
         if code not in not_values:
             values |= parse(code)[0]
-    steps = blocks(GUIDE, "console")
-    first_without_helm = steps.index(block(GUIDE, "kubectl apply -f deploy/celery"))
-    commands = "".join(steps[:first_without_helm])
+    commands = "".join(blocks(GUIDE, "console"))
     objects = {}
     for release, flags in re.findall(r"helm (?:install|upgrade) (\S+) deploy/helm (.*)", commands):
         flags = flags.replace("-f values.yaml", "").replace("--timeout 30m", "")

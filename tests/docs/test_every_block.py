@@ -10,6 +10,7 @@ from harness.pages import ROOT, block, blocks
 from harness.pages.markdown import commands
 
 PAGES = [str(path.relative_to(ROOT)) for path in sorted((ROOT / "docs").rglob("*.md"))]
+OUTSIDE_DOCS = ("README.md", "CONTRIBUTING.md", "interop/README.md", "deploy/kubernetes/README.md")
 FOR_CONTRIBUTORS = ("docs/adr/", "docs/internals/", "docs/design.md", "docs/scenarios.md")
 
 
@@ -37,7 +38,7 @@ def test_every_code_block_is_taken_by_a_test() -> None:
     taken = {one for source in sources if "harness.pages" in source for one in taken_by(source)}
     untested = [
         f"{page}: {code.splitlines()[0]}"
-        for page in ("README.md", "CONTRIBUTING.md", "interop/README.md", *PAGES)
+        for page in (*OUTSIDE_DOCS, *PAGES)
         for code in blocks(page)
         if (page, code) not in taken and code not in blocks(page, "mermaid")
     ]

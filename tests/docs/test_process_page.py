@@ -1,4 +1,4 @@
-"""`your-process.md` lists all that a comparison finds before, during and after a use."""
+"""`your-process.md` and `footprint.md` list all changes to a process that a comparison finds."""
 
 import json
 import os
@@ -14,7 +14,11 @@ from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.wide
 
-PAGE = (Path(__file__).parents[2] / "docs/processes/your-process.md").read_text("utf-8")
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = "\n".join(
+    (DOCS / page).read_text("utf-8")
+    for page in ("processes/your-process.md", "internals/footprint.md")
+)
 
 OF_A_RUNNING_NODE = {"gc.callbacks", "threading.Thread"}
 

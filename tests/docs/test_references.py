@@ -27,6 +27,8 @@ PAGES = (
     ROOT / "bench" / "results.md",
     ROOT / "harness" / "README.md",
     ROOT / "interop" / "README.md",
+    ROOT / "interop" / "names.md",
+    ROOT / "deploy" / "kubernetes" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 )
 # These tell of the past, and may name what is gone.

@@ -27,7 +27,7 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.proxy
 
-MANIFESTS = "docs/deploy/kubernetes.md"
+MANIFESTS = "deploy/kubernetes/README.md"
 PAGE = "docs/deploy/systemd.md"
 FILES = ROOT / "deploy/gunicorn"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

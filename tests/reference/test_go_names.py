@@ -1,4 +1,4 @@
-"""`docs/embed/go.md`: every exported name of the Go packages is listed or follows the
+"""`interop/names.md`: every exported name of the Go packages is listed or follows the
 rules of the page, and every name in Python is one that exists."""
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from harness.processes.program import Program
 
 TESTDATA = Path(__file__).parent / "testdata"
 NAMES = TESTDATA / "go-names.txt"
-PAGE = Path(__file__).parents[2] / "docs" / "embed" / "go.md"
+PAGE = Path(__file__).parents[2] / "interop" / "names.md"
 SPANS = r"`[^`]+`(?:, `[^`]+`)*"
 
 

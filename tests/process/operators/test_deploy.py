@@ -27,6 +27,7 @@ from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 SYSTEMD = "docs/deploy/systemd.md"
 KUBERNETES = "docs/deploy/kubernetes.md"
+WITHOUT_HELM = "deploy/kubernetes/README.md"
 COMPOSE = "docs/deploy/compose.md"
 KEY_VALUE = "docs/embed/key-value.md"
 MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
@@ -156,9 +157,7 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     labels = members["template"]["metadata"]["labels"]
     assert names["selector"] == objects["service/rafthttp"]["spec"]["selector"] == labels
     assert objects["poddisruptionbudget/rafthttp"]["spec"]["selector"]["matchLabels"] == labels
-    steps = blocks(KUBERNETES, "console")
-    first_without_helm = steps.index(block(KUBERNETES, "kubectl apply -f deploy/celery"))
-    commands = "".join(steps[first_without_helm:])
+    commands = "".join(blocks(WITHOUT_HELM, "console"))
     image = members["template"]["spec"]["containers"][0]["image"]
     assert image in block(KUBERNETES, "docker build")
     assert set(re.findall(r"\b(?:pod|statefulset)/\S+", commands)) <= set(objects)
@@ -194,7 +193,7 @@ def test_an_upgrade_deletes_no_pod_while_another_is_down(
     with Terminal(tmp_path) as terminal:
         terminal.environment["PATH"] = f"{tmp_path}:{terminal.environment['PATH']}"
         terminal.run(
-            block(KUBERNETES, "restart.sh"), exit_code=int(not deleted or broken is not None)
+            block(WITHOUT_HELM, "restart.sh"), exit_code=int(not deleted or broken is not None)
         )
     calls = (tmp_path / "calls").read_text().splitlines()
     pods = [f"pod/rafthttp-{number}" for number in range(3)]
@@ -261,14 +260,14 @@ class Pods:
         for server in self.terminal.servers:
             server.stop()
         self.namespace = "second"
-        self.follow(block(KUBERNETES, "rafthttp-restore -- rafthttp restore"))
+        self.follow(block(WITHOUT_HELM, "rafthttp-restore -- rafthttp restore"))
 
 
 def test_the_manifests_start_and_restore_members_without_an_application(tmp_path):
     (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
     with Terminal(tmp_path) as terminal:
         pods = Pods(terminal, MEMBER_MANIFEST)
-        pods.follow(block(KUBERNETES, "kubectl apply -f deploy/celery"))
+        pods.follow(block(WITHOUT_HELM, "kubectl apply -f deploy/celery"))
         terminal.run("$ export RAFTHTTP_SECRET_FILE=secret")
         terminal.run("$ celery --app tasks --broker rafthttp://10.0.0.1:8101 call tasks.tick")
         pods.back_up_and_restore()
@@ -282,7 +281,7 @@ def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: 
     with Terminal(tmp_path) as terminal:
         manifest = MEMBER_MANIFEST if application else SERVICE_MANIFEST
         pods = Pods(terminal, manifest, application=application)
-        pods.follow(block(KUBERNETES, "kubectl apply -f deploy/celery"))
+        pods.follow(block(WITHOUT_HELM, "kubectl apply -f deploy/celery"))
         assert write(terminal, tmp_path / "tokens", application=application) < 300
         pods.back_up_and_restore()
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}

@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
+import runpy
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from harness.pages import block
+from harness.pages import ROOT
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Index, LogWrite
 from rafthttp.testing.stores import LogStoreTests, SnapshotStoreTests
 
-PAGE = "docs/embed/state-machines.md"
-
-
-def program_of_the_page() -> dict[str, Any]:
-    program = block(PAGE, "class JournalStore")
-    names: dict[str, Any] = {"__name__": "page"}
-    exec(program, names)  # a page is run as it stands
-    return names
-
-
-# pytest runs the tests of the page here, as it does for a reader who copies them.
-TestTheStoreOfTheHowToPage = program_of_the_page()["TestJournalStore"]
+# pytest runs the tests of the example here, as it does for a reader who copies them.
+TestTheExample = runpy.run_path(str(ROOT / "examples" / "journal_store.py"))["TestJournalStore"]
 
 
 class IgnoresTruncation(MemoryStore):

@@ -47,8 +47,8 @@ TLS_METRICS = "raft_tls_"
 def rows(page: str) -> list[list[str]]:
     """Return the cells of the rows of a page's tables that begin with code."""
     text = (ROOT / page).read_text()
-    # These tables have errors, and lines about a `StateMachine`, which this service lacks.
-    text = re.sub(r"(?m)^\| the (error says|line has) \|.*\n(\|.*\n)+", "", text)
+    # This table has lines about a `StateMachine`, which this service lacks.
+    text = re.sub(r"(?m)^\| the line has \|.*\n(\|.*\n)+", "", text)
     lines = [line for line in text.splitlines() if line.startswith("| `")]
     return [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in lines]
 

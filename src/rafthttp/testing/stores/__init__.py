@@ -8,7 +8,7 @@ Subclass one of these classes in a test file, and pytest runs its tests on your 
         def open_store(self, directory):
             return MyStore(directory)
 
-docs/embed/state-machines.md shows it with a complete store. This package needs
+examples/journal_store.py shows it with a complete store. This package needs
 pytest.
 """
 

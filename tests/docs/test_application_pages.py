@@ -78,7 +78,7 @@ async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
 
 
 async def test_a_numbered_request_is_applied_once() -> None:
-    code = block("docs/state/errors.md", "open_session")
+    code = block("docs/embed/state-machines.md", "open_session")
     (call,) = (line for line in code.splitlines(keepends=True) if "node.apply" in line)
     async with Node(SessionFSM(Counter())) as node:
         page = await run_python(code.replace(call, 2 * call), node=node, command=b"pay")
@@ -87,7 +87,7 @@ async def test_a_numbered_request_is_applied_once() -> None:
 
 NODES = {
     "joining": block(JOINING, "members="),
-    "sessions": block("docs/state/errors.md", "SessionFSM("),
+    "sessions": block("docs/embed/state-machines.md", "SessionFSM("),
     "autopilot": block(JOINING, "AutopilotConfig("),
     "go": block("docs/embed/go.md", "Node("),
     "tls": block("docs/deploy/tls.md", "Node("),

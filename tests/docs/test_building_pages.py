@@ -132,8 +132,7 @@ class TestPrograms:
         new = block(RELEASE, "# new")
         old = re.sub(r".*# new\n", "", new)
         steps = re.findall(r"\$ .*\n.*\n", block(RELEASE, "$ python"))
-        reason = "the script has no port; tests/release/test_upgrade_drain.py runs it"
-        with follow(RELEASE, not_run={"rafthttp release pause --drain": reason}) as reader:
+        with follow(RELEASE) as reader:
             for program, step in zip((old, new), steps, strict=True):
                 reader.save("release.py", program)
                 reader.run(step)

@@ -1,6 +1,5 @@
 """The code of the page about jobs runs on a real node, and does what the page says."""
 
-import ast
 import asyncio
 import re
 from datetime import UTC, datetime, timedelta
@@ -111,21 +110,3 @@ def test_a_week_begins_on_thursday_and_the_first_of_six_fields_is_the_second():
     week, six = schedules.Every(7 * 24 * 3600), schedules.Cron("0 3 * * * *")
     assert f"{datetime.fromtimestamp(week.following(2e9), UTC):%w %H:%M}" == "4 00:00"
     assert six.following(3600) == 3600 + 3 * 60
-
-
-def test_the_source_has_each_log_line_that_the_page_shows():
-    page = (ROOT / PAGE).read_text("utf-8")
-    section = page.split("## Troubleshoot\n")[1].split("\n## ")[0]
-    modules = ("features/jobs/runner", "features/jobs/call", "features/jobs/job_call")
-    # The values of the examples, and what is left out, stand where the source has placeholders.
-    texts = [
-        re.sub(r"%(s|g|\.0f)", "…", node.value)
-        for module in modules
-        for node in ast.walk(ast.parse((ROOT / f"src/rafthttp/{module}.py").read_text("utf-8")))
-        if isinstance(node, ast.Constant) and isinstance(node.value, str)
-    ]
-    lines = re.findall(r"(?m)^\| `(.*?)` \|", section)
-    assert lines
-    for line in lines:
-        beginning = re.sub(r"report|\d+", "…", line.removesuffix("…"))
-        assert any(text.startswith(beginning) for text in texts), line

@@ -78,7 +78,13 @@ silent member never blocks it."""
 _WAIT: Final = """\
 It waits until all members run one release, that release is active, and no
 pause is in effect. Then it prints the release. The exit code is 1 after a
-failed trial, and 4 after `--timeout`."""
+failed trial, and 4 after `--timeout`. The release may then still become
+active.
+
+The checksum in the release's name covers your types, the signatures of
+commands, marks, and the source of migrations, converters and their helpers.
+It ignores the bodies of commands, comments, formatting and the version of
+Python. A process that has only `.pyc` files shows a different checksum."""
 
 _STATUS: Final = """\
 Only the members' health decides the exit code. If nothing listens at the
@@ -129,6 +135,82 @@ disk, it exits with 1."""
 
 _CONDITION: Final = "If a condition fails, the exit code is 1."
 
+_ACTIVATE: Final = """\
+All members must answer, and run the same program. The command also repeats a
+failed trial at once.
+
+With `--without-trial`, the other members still make their trials, and a
+failed one still prevents the activation. If none makes one, each migration
+counts as having changed every value of a waiting task. A member that cannot
+fork makes its trial in a new interpreter, which must be able to import your
+class from its module."""
+
+_HOLD: Final = """\
+Each member stores the hold in its data directory, or in memory if it has
+none. The leader passes it on to members that were down, are new, or have lost
+their disk. Backups do not include it, and it never delays a cluster's first
+activation.
+
+To end a hold while no member runs, run `rafthttp release activate --force
+--data-dir DIR` for each stopped member."""
+
+_QUEUE_SHOW: Final = """\
+An ellipsis stands for the rest of a long value. `***` stands for a secret,
+even where the error or another argument repeats it. These count as secrets:
+
+- pydantic's `SecretStr`, `SecretBytes`, `Secret[T]` and `PaymentCardNumber`,
+  with their subclasses, at any depth.
+- Arguments, fields, keys and headers with a name such as `password`, `token`,
+  `api_key` or `Authorization`, and passwords in URLs.
+- Whatever a Celery task's `argsrepr` and `kwargsrepr` leave out.
+- Values that may hide a secret: a model's field that only its own serializer
+  can write, and texts in a named tuple from `self.enqueue`.
+- The text of the error, if the command cannot search all arguments, as with
+  Celery's compressions `brotli` and `zstd`.
+
+With `--raw` and `--json`, the exact bytes are in `body_base64`.
+
+A message with `report` after its state (`is_report` in JSON) is not one that
+you sent. When a task of Celery or Django becomes a dead letter, this message
+asks the next worker to mark the result as failed. The task itself does not
+run again."""
+
+_DUMP: Final = """\
+The output has the fields of the active release, with each item on a line of
+its own. The key-value service has its keys in the field `values`. The cache,
+queues, locks, jobs and the state of an `FSM` are not shown. The state is
+unpacked into a temporary file, in `TMPDIR` if that is set, or on Linux in
+memory if no directory is writable.
+
+Secrets are masked as in `rafthttp queue show`. A field with a name such as
+`api_keys` is masked as a whole, and so is a model's field that only its own
+serializer can write.
+
+- An object has all its attributes, by their names in Python, and no class.
+- A dictionary's key that is not text has its JSON as text. If two keys look
+  the same, the later one ends in `#2`. A `SortedDict` may be unsorted.
+- An enum is its value, or its name if the value is not a number, text, bytes
+  or `None`.
+- Dates, times and durations are text in ISO 8601, with a `ZoneInfo` in
+  brackets. Decimals, fractions, complex numbers, UUIDs, paths, addresses,
+  NaN, infinities and integers beyond 64 bits are text, too. Beyond 4,300
+  digits, an integer is hexadecimal.
+- Bytes that are not UTF-8 are `{"$base64": TEXT}`, and text with surrogates
+  is `{"$escaped": TEXT}`, in Python's encoding `unicode_escape`.
+- An object in several places is written in each. If it is part of a cycle, or
+  has more than 1,000 values or 10 levels, other places have its path, as in
+  `{"$see": ["orders", "7"]}`, which jq's `getpath` follows. Values at the
+  100th level, and keys of that kind, are in the list `$more`."""
+
+_CACHE_GET: Final = """\
+It never unpickles, and changes neither the ttl nor the order of eviction.
+Like `delete`, it exits with 1 if the key is missing, and a client key is
+enough for it. If the URL ends in `/APP`, you can omit `@APP` from the
+namespace.
+
+With `--json`, the exact value is in `value_base64`, and `ttl` is in seconds,
+or null for ever."""
+
 NOTES: Final = {
     "member": _MEMBER,
     "reload": "It waits for the result. Run it as the same user as that process.",
@@ -142,6 +224,11 @@ NOTES: Final = {
     "recover": _RECOVER,
     "inspect": _INSPECT,
     "snapshot": _SNAPSHOT,
+    "release activate": _ACTIVATE,
+    "release hold": _HOLD,
+    "queue show": _QUEUE_SHOW,
+    "dump": _DUMP,
+    "cache get": _CACHE_GET,
     "serve": _SERVE,
     "cluster": "With `--data-dir DIR`, the secret is in `DIR/secret`. On Windows, it needs WSL.",
     "kv put": _CONDITION,

@@ -126,6 +126,11 @@ class Client(_BaseClient[ClientInternals]):
     command is still applied once. Create one at the top of a module: it reads its settings and
     connects at its first use, and threads, greenlets of gevent and forked processes may share it.
 
+    Without `version` or a node, a program that has imported the class of a new release gets
+    `PausedError` for its tasks by name and its broadcasts even before the pause, and
+    `MissedBroadcastsError` in its subscriptions. One without the class counts as having the active
+    version.
+
     Args:
         members: the URL that `rafthttp member` prints; the other arguments replace its options.
             Or `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS. Or a

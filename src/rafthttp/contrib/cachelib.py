@@ -44,6 +44,10 @@ _log_limit: Final = LogLimit(lines_max=BURST_LINES)
 class Cache(BaseCache):
     """The keys of one namespace. A call raises `RaftError` if the cluster fails.
 
+    A `set` of a value beyond 4 MiB removes the key's old value, unless the namespace's name has the
+    word `session` or `sessions`. `set_many` stores the keys before such a value, and treats all
+    others as failed.
+
     Args:
         secret_key: signs the pickled values. A value with another signature counts as missing,
             except for `add`.

@@ -143,13 +143,26 @@ class OverloadedError(RaftError):
 
 
 class QueueFullError(OverloadedError):
-    """A queue, or all queues together, have reached their limit. Nothing was enqueued."""
+    """A queue, or all queues together, have reached their limit. Nothing was enqueued.
+
+    The first task that a running `@node.task` or Django task enqueues counts as its next step. It
+    is never refused, unless a task that is being retried sends it to its own queue. A task from
+    `self.enqueue` that is too large becomes a dead letter.
+
+    A queue refuses all new tasks once its due and delayed messages together reach three times the
+    limit, or four times for those that running tasks send. Accepted tasks still become dead letters
+    if those have filled their room, and `rafthttp queue revive` takes them all, even beyond the
+    queue's limit.
+    """
 
 
 class PausedError(OverloadedError):
     """An operator has paused the application's commands, to deploy a release. Try again later.
 
     The outcome is definite, unless an earlier attempt of the same call has had no answer.
+
+    The retry of a command from before the pause gets its stored result, if its process and its
+    member still have the old code.
     """
 
 
@@ -227,7 +240,11 @@ class LockLostError(RaftError):
 
 
 class StateChangedError(RaftError):
-    """A command has run between two uses of what `Node.read` or `Node.state` has returned."""
+    """A command has run between two uses of what `Node.read` or `Node.state` has returned.
+
+    A visitor gets 504 in place of 503 if the request has sent a command. A request other than GET
+    or HEAD also does if its process has meanwhile sent one outside of all requests.
+    """
 
 
 class SessionExpiredError(RaftError):

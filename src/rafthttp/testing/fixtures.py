@@ -24,6 +24,17 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
     The test fails if a command raises after it has changed the state, or if a query changes the
     state, unless that method has `trusted=True`. pytest's summary names an enqueued task that no
     node declares, which fails no test.
+
+    Only what a snapshot stores counts as a change, so a `cached_property` does not, and neither
+    does a value that is put back. A command may read a missing key of any `defaultdict`, and a
+    query only of one that is itself a field. If the factory is a class or function of yours, any
+    new key counts as such a read.
+
+    After about 8,000 objects in a test, a method compares a field only at some calls. Of a field
+    with over about 2,000 objects or 100,000 entries, it compares only the length.
+
+    A task counts as declared if a node declares it in any test of the same process, or if a
+    consumer takes its queue. Under pytest-xdist, undeclared tasks are in the summary of warnings.
     """
     end_unasked_members()
     for node in all_nodes():

@@ -19,6 +19,9 @@ class Enqueued(NamedTuple):
 def enqueued(machine: StateMachine) -> list[Enqueued]:
     """Return what the commands of a state machine have enqueued and not cancelled, without a node.
 
+    Each item has the task's name, its positional arguments and its keyword arguments, but not its
+    delay or other options.
+
     Raises:
         TypeError: a node would have refused an argument.
     """

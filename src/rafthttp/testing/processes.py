@@ -74,6 +74,10 @@ class TestCluster:
     On Windows, each member is a single process, and `wsgiref` serves a WSGI application. Several
     workers, `pause`, `kill_worker` and `kill_member_process` are refused there.
 
+    An ASGI application runs on a selector loop there, which cannot start subprocesses, and the test
+    itself must run on asyncio's default loop. Processes that the application starts end with their
+    member.
+
     Args:
         app: the application or a function that makes it, as `MODULE:ATTRIBUTE`.
             A function can also be passed itself, if it stands at the top level of a module.

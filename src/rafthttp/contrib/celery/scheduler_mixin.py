@@ -24,6 +24,9 @@ class SchedulerMixin(beat.Scheduler):
     after it has found the task due, and before it has saved the run. A beat that cannot read its
     schedule gives the lock up, and waits for the database.
 
+    If the database fails later, the sender keeps sending from memory, and saves those runs
+    afterwards. If another beat takes over before that, it may send them again.
+
     Raises:
         ConfigError: The broker is not `rafthttp://`, or the other base class is not of that kind.
     """

@@ -26,6 +26,48 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 class Transport(virtual.Transport):
     """A connection of kombu. All connections of a process share one `Client`.
 
+    A producer without a connection tries to connect until Celery's `broker_connection_timeout` has
+    passed, even with `retry=False`. It finishes each attempt, which can take a whole `timeout`.
+
+    `revoke` returns once the cluster has stored the revocation, which takes one write for each
+    1,000 ids and one for the broadcast. It waits for no worker, unless you pass `reply=True`. In an
+    outage, it raises `OperationalError` only if it cannot make its first connection, or if its
+    broadcast may have been sent.
+
+    Rare failures have these results:
+
+    - A second run or a dead letter can overwrite a `SUCCESS` that is stored at the same moment, but
+      only with another result backend, or with a subclass of `Backend` that overrides a method such
+      as `get`, `set` or `decode_result`.
+    - Workers retry for a week to fail the result of a dead letter, and three times to send an error
+      callback. If a callback raises, the worker logs that.
+    - If one value in a message's headers or JSON body cannot be decoded, error callbacks get a
+      string in its place. If the whole body cannot be decoded, they do not run, and the chain does
+      not fail. The chord still fails, if the backend is `rafthttp://` and the signature of its
+      callback has at most 64 KiB.
+    - Revoked tasks take no room from others until they reach twice the limit of their queue, or of
+      all queues, as when no worker discards them. The rest counts against new tasks with `eta` or
+      `countdown`, and beyond three times the limit against all tasks.
+    - In an outage, Celery 5.7 may report a task as failed that had succeeded just before its pool
+      process died.
+    - If a worker that is sending a message was cut off from a running cluster for over an hour, the
+      call raises `OperationalError`, and the message may or may not have been queued.
+
+    Code that calls kombu's channel or the result backend itself finds these differences from Redis:
+
+    - `queue_declare(passive=True)` of an empty queue returns the length 0, and raises nothing.
+    - `queue_unbind` removes the stored binding, `basic_recover()` requeues the messages, and
+      `basic_consume` returns the consumer tag.
+    - `drain_events` refuses a `callback`, and `Producer.batch` sends each message at once.
+    - The backend's `get_key_for_task` and the like return `str`. Methods that take a key accept
+      bytes, too.
+    - The backend's `incr` raises `TypeError` for a number that was set as text, and `mark_as_retry`
+      keeps `REVOKED`.
+    - What reaches Redis's connections and keys does not exist: a channel's `client`,
+      `conn_or_acquire`, `create_publish_batch`, `priority`, `maybe_reauth`,
+      `maybe_refresh_binding_expiry` and `sweep_bindings`, and the backend's `client`,
+      `result_consumer`, `on_connection_error` and `on_result_fulfilled`.
+
     Raises:
         ConfigError: the URL or an option is not valid.
     """

@@ -80,6 +80,14 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     - `symmetric_encryption_keys`: The first key encrypts messages, and any of them decrypts.
     - The options of the connection, which all adapters share.
 
+    A channel whose consumer has kept up may exceed `capacity` for half a second, because many
+    messages arrive at once after a failover. While a consumer waits for its own `send` or
+    `group_send`, and for half a second afterwards, messages from other senders do not count.
+
+    For a WebSocket of the calling process, `group_add` and `group_discard` ask the cluster which
+    messages were sent before the call. In an outage, they succeed after at most 2 s, and the layer
+    decides by the messages' timestamps.
+
     Raises:
         ImproperlyConfigured: an argument is not valid.
     """

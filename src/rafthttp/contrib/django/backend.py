@@ -105,6 +105,12 @@ class Cache(BaseCache):
     only the value while `get` keeps the key. So nothing is changed twice. To find that out costs
     one more `get`.
 
+    An async call makes its keys on the request's thread, as Django's own backends do. So a
+    `KEY_FUNCTION` or `make_key` may read a tenant from `django.db.connection`.
+
+    Sentry cannot parse a list of addresses without a slash before each comma. So if Sentry is
+    imported, such a `LOCATION` is respelled in `settings.CACHES`, with the same meaning.
+
     Raises:
         ImproperlyConfigured: an option is not valid. Django's checks create every cache, so
             `manage.py check` raises it, too.

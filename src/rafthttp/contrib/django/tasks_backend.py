@@ -286,5 +286,8 @@ def import_task(path: str) -> base.Task[..., Any]:
     """
     task = None if "__main__" in path.split(".") else import_string(path)
     if not isinstance(task, base.Task):
-        raise ImportError(f"{path!r} names no Task that a worker can import")
+        raise ImportError(
+            f"{path!r} names no Task that a worker can import. Define the task at the top level of"
+            " a module, and not in a script or the shell"
+        )
     return task

@@ -19,7 +19,13 @@ from harness.waiting import until
 from rafthttp import FSM, BytesSnapshot, Node, SessionFSM, recover_cluster
 from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.raft import InmemNetwork, InmemTransport, Raft
-from rafthttp.raft.errors import DataDirectoryError, Outcome, RaftError, TimedOutError
+from rafthttp.raft.errors import (
+    ConfigurationChangeError,
+    DataDirectoryError,
+    Outcome,
+    RaftError,
+    TimedOutError,
+)
 from rafthttp.raft.raft import copy_control
 from rafthttp.raft.runtime import first_copy, first_state
 from rafthttp.raft.runtime.log import stored_state
@@ -212,7 +218,9 @@ async def test_a_crash_at_any_point_of_a_join_loses_no_row(seed):
 
 
 @in_virtual_time
-async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_voter():
+async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_voter(monkeypatch):
+    # As if another leader had added the voter.
+    monkeypatch.setattr(new_members.NewMembers, "needs_first_snapshot", False)
     async with Servers(n1="old") as servers:
         await servers.start("n1", "n2")
         leader = await servers.leader()
@@ -307,9 +315,9 @@ def slow_snapshot(seconds):
 
 
 @pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
-@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@pytest.mark.parametrize("kind", [RaisingStub, SilentStub])
 @in_virtual_time
-async def test_a_second_voter_joins_from_the_log_if_snapshots_do_not_work(kind, wrap, caplog):
+async def test_a_second_voter_joins_from_the_log_if_restore_is_a_stub(kind, wrap, caplog):
     async with Servers(wrap, kind, n1="") as servers:
         servers.settings = {"trailing_logs": 1}
         await servers.start("n1")
@@ -322,10 +330,10 @@ async def test_a_second_voter_joins_from_the_log_if_snapshots_do_not_work(kind, 
         assert await servers.append("+") == {"n1": "+++", "n2": "+++"}
         await (await servers.leader()).remove_server("n2", timeout=1)
     assert caplog.text.count("n2 gets the whole log") == 1
-    assert (f"The state of n2 {WARNING}" in caplog.text) == (kind is FullDisk)
+    assert WARNING not in caplog.text
 
 
-@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@pytest.mark.parametrize("kind", [RaisingStub, SilentStub])
 @in_virtual_time
 async def test_a_state_on_disk_without_a_position_joins_from_the_log_too(kind, caplog):
     class WithoutPosition(kind):
@@ -354,15 +362,33 @@ async def test_a_founder_that_has_never_answered_gets_a_fresh_snapshot():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [FullDisk, FailingRestore])
+@pytest.mark.parametrize(("name", "method"), [("n1", "snapshot"), ("n2", "restore")])
 @in_virtual_time
-async def test_a_member_that_no_commit_needs_is_given_longer_before_it_gets_the_log(kind):
-    async with Servers(kind=kind, n1="") as servers:
-        await servers.start("n1")
-        await servers.add("n2", "add_nonvoter")
-        await asyncio.sleep(9)
+async def test_a_new_member_waits_until_its_snapshot_works(name, method):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+        setattr(servers.fsms[name], method, lambda *_: 1 / 0)
+        await (await servers.leader()).add_nonvoter("n2", "n2:1")
+        await asyncio.sleep(20)
         assert servers.rafts["n2"].last_index == 0
-        await servers.rafts["n1"].wait_caught_up("n2", timeout=8)
+        delattr(servers.fsms[name], method)
+        await servers.rafts["n1"].wait_caught_up("n2", timeout=30)
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
+
+
+@in_virtual_time
+async def test_a_second_voter_is_refused_while_its_snapshot_fails():
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        servers.fsms["n1"].snapshot = FullDisk({"text": ""}).snapshot
+        with pytest.raises(ConfigurationChangeError, match="No space left") as raised:
+            await leader.add_voter("n2", "n2:1", timeout=3)
+        assert raised.value.outcome is Outcome.DEFINITE
+        await leader.apply(b"+", timeout=0.1)
+        del servers.fsms["n1"].snapshot
+        await leader.add_voter("n2", "n2:1", timeout=3)
+        assert await servers.append("+") == {"n1": "old++", "n2": "old++"}
 
 
 @pytest.mark.parametrize(("name", "method"), [("n1", "snapshot"), ("n2", "restore")])
@@ -420,17 +446,16 @@ async def test_a_sole_voter_commits_while_it_writes_the_snapshot_for_a_second():
 
 @pytest.mark.parametrize("limit", ["_SILENT_SECONDS", "_URGENT_WAIT_SECONDS"])
 @in_virtual_time
-async def test_a_voter_gets_the_log_if_persist_hangs(limit, monkeypatch, caplog):
+async def test_a_voter_gets_the_rows_however_long_persist_takes(limit, monkeypatch):
     monkeypatch.setattr(new_members, limit, 1.0)
-    async with Servers(n1="") as servers:
+    async with Servers(n1="old") as servers:
         await servers.start("n1", "n2")
         leader = await servers.leader()
         servers.fsms["n1"].snapshot = slow_snapshot(5)
         if limit == "_URGENT_WAIT_SECONDS":  # as if another leader had added the voter
             monkeypatch.setattr(new_members.NewMembers, "needs_first_snapshot", False)
-        await leader.add_voter("n2", "n2:1", timeout=3)
-        assert await servers.append("+") == {"n1": "+", "n2": "+"}
-    assert "n2 gets the whole log" in caplog.text
+        await leader.add_voter("n2", "n2:1", timeout=20)
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
 @pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
@@ -483,7 +508,7 @@ async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
         def release(self):
             released.append(self)
 
-    monkeypatch.setattr(first_state, "_PERSIST_SECONDS", 0.01)
+    monkeypatch.setattr(first_state, "PERSIST_SECONDS", 0.01)
     may_end = threading.Event()
     taken = []
     released = []
@@ -548,7 +573,7 @@ async def test_a_recovery_without_the_file_has_the_first_rows():
     assert fsm.text == "old+"
 
 
-@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub])
 @pytest.mark.parametrize("empty_again", ["id 1", "id 2"])
 @in_virtual_time
 async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kind, empty_again):
@@ -560,9 +585,9 @@ async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kin
         assert await servers.append("+") == {"n1": f"{empty_again}++"}
 
 
-@pytest.mark.parametrize("kind", [RaisingStub, SilentStub, FailingRestore])
+@pytest.mark.parametrize("kind", [RaisingStub, SilentStub])
 @in_virtual_time
-async def test_a_founder_warns_of_rows_that_it_cannot_restore(kind, caplog):
+async def test_a_founder_without_restore_warns_if_its_file_is_gone(kind, caplog):
     async with Servers(kind=kind, n1="old") as servers:
         await servers.start("n1")
         await servers.append("+")
@@ -586,15 +611,33 @@ async def test_a_founder_does_not_start_on_half_a_restore():
             await replace_file(servers, "n1")
 
 
+@pytest.mark.parametrize("kind", [FullDisk, FailingRestore])
+@pytest.mark.parametrize("cure", ["original", "program"])
 @in_virtual_time
-async def test_the_first_state_replaces_nothing_of_which_there_is_no_copy(caplog):
+async def test_a_founder_does_not_start_without_its_first_rows(kind, cure):
     async with Servers(n1="old") as servers:
         await servers.start("n1")
         await servers.append("+")
-        servers.kind = FullDisk
-        await replace_file(servers, "n1", "other")
-        assert await servers.append("+") == {"n1": "other++"}
-    assert "put a copy of that database" in caplog.text
+        servers.kind = kind
+        with pytest.raises(DataDirectoryError, match="cannot get the state of its first start"):
+            await replace_file(servers, "n1", "other")
+        assert servers.disks["n1"][0] == {"text": "other"}
+        servers.kind = OnDisk
+        if cure == "original":
+            servers.disks["n1"][0] = {"text": "old"}
+        await servers.start("n1")
+        assert await servers.append("+") == {"n1": "old++"}
+
+
+@in_virtual_time
+async def test_a_founder_does_not_replace_a_file_of_which_it_can_keep_no_copy(monkeypatch):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.append("+")
+        monkeypatch.setattr(FileSnapshotStore, "keep_file", lambda *_: 1 / 0)
+        with pytest.raises(DataDirectoryError, match="no copy"):
+            await replace_file(servers, "n1", "other")
+        assert servers.disks["n1"][0] == {"text": "other"}
 
 
 @pytest.mark.parametrize("trouble", ["large", "slow"])
@@ -610,15 +653,21 @@ async def test_a_large_first_state_is_kept_in_a_snapshot(
     if trouble == "large":
         monkeypatch.setattr(first_copy, "_SIZE_BYTES_MAX", len('"++"'))
     else:
-        monkeypatch.setattr(first_state, "_PERSIST_SECONDS", 0.1)
+        monkeypatch.setattr(first_state, "PERSIST_SECONDS", 0.1)
+        monkeypatch.setattr(first_copy, "PERSIST_SECONDS", 0.1)
     async with Servers(kind=OnDisk if trouble == "large" else Slow, n1="old") as servers:
         await servers.start("n1")
         await until(servers.disks["n1"][2].list)
         await servers.append("+")
-        if not has_snapshot:
+        if has_snapshot:
+            await replace_file(servers, "n1")
+        else:
             servers.disks["n1"][2] = MemorySnapshotStore()
-        await replace_file(servers, "n1")
-        assert await servers.append("+") == {"n1": "old++" if has_snapshot else "++"}
+            with pytest.raises(DataDirectoryError, match="its snapshot is missing"):
+                await replace_file(servers, "n1")
+            servers.disks["n1"][0] = {"text": "old"}
+            await servers.start("n1")
+        assert await servers.append("+") == {"n1": "old++"}
     assert ("put a copy of that database" in caplog.text) != has_snapshot
 
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import tempfile
+import time
 import zlib
 from collections.abc import Callable
 from io import BytesIO
@@ -36,6 +37,8 @@ FIRST_STATE: Final = b"FirstState"
 """Key of what `persist` wrote before the first command, compressed, or of one of two notes."""
 TOO_LARGE: Final = b"large"
 TOO_SLOW: Final = b"slow"
+PERSIST_SECONDS: Final = 5.0
+"""A start waits so long for `persist`. A database that takes longer is not empty."""
 
 # An empty database with a large schema fits, as in `snapshots/undo.py`.
 _SIZE_BYTES_MAX: Final = 4 << 20
@@ -142,18 +145,26 @@ class FirstCopy:
         """Return whether a storage without a position is now known to have the first state.
 
         Raises:
-            DataDirectoryError: `FSM.restore` has failed, and may have changed the storage.
+            DataDirectoryError: the storage may lack the first state, which cannot be restored.
         """
-        if self._stored is None or self.needs_snapshot:
+        if self._stored is None:
             return False
-        first = zlib.decompress(self._stored)
+        began = time.monotonic()
         present = self._read()
         if present is None:
-            return False
+            raise self._refusal("its state machine's snapshot or persist has failed")
+        if self.needs_snapshot:
+            is_slow = self._stored == TOO_SLOW and time.monotonic() - began >= PERSIST_SECONDS
+            if present.is_too_large or is_slow:  # the original database may be in its place
+                return False
+            raise self._refusal("that state was larger, and its snapshot is missing")
+        first = zlib.decompress(self._stored)
         if present.equals(first):
             return True
         path = self._keep_present()
-        if path is None or not self._restore(first, present, path):
+        if path is None:
+            raise self._refusal("no copy of the storage's present content can be kept")
+        if not self._restore(first, present, path):
             return False
         self._warn_of_rebuild(path)
         return True
@@ -168,6 +179,14 @@ class FirstCopy:
                 return
         if (path := self._keep_present()) is not None:
             self._warn_of_rebuild(path)
+
+    def _refusal(self, cause: str) -> DataDirectoryError:
+        return DataDirectoryError(
+            f"the storage of {self._server_id}'s state machine has no position, and cannot get the"
+            f" state of its first start back: {cause}. Remove the cause, or put a copy of the"
+            " original database in its place. Or, if other members have the state, move both its"
+            " data directory and the state machine's files aside, and let it join again"
+        )
 
     def _progress(self) -> TransferProgress:
         progress = TransferProgress(0)
@@ -186,7 +205,7 @@ class FirstCopy:
 
         try:
             checksum(self._storage.snapshot(), progress, add)
-        except Exception:  # noqa: BLE001 - the application's; the caller warns
+        except Exception:  # noqa: BLE001 - the application's; the caller decides
             return present if present.is_too_large else None
         return present
 
@@ -240,7 +259,7 @@ class FirstCopy:
             return None
 
     def _restore(self, first: bytes, present: StateBytes, kept: Path) -> bool:
-        """Restore the first state. Return False if `FSM.restore` fails, and changes nothing."""
+        """Restore the first state. Return False if `FSM.restore` is a stub."""
         source = _NotedSource(first)
         try:
             self._storage.restore(source)
@@ -256,8 +275,7 @@ class FirstCopy:
                     " other members have the state, move both its data directory and the state"
                     " machine's files aside, and let it join again"
                 ) from error
-            _log.warning("FSM.restore has failed: %s", describe_error(error))
-            return False
+            raise self._refusal(f"FSM.restore has failed with {describe_error(error)}") from error
         if first and not source.was_read:
             return False
         self._storage.commit()

@@ -19,7 +19,13 @@ import math
 from typing import Final
 
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.runtime.first_copy import FIRST_STATE, TOO_LARGE, TOO_SLOW, StateBytes
+from rafthttp.raft.runtime.first_copy import (
+    FIRST_STATE,
+    PERSIST_SECONDS,
+    TOO_LARGE,
+    TOO_SLOW,
+    StateBytes,
+)
 from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of
 from rafthttp.raft.runtime.snapshots.capture import Capture
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress, checksum
@@ -34,8 +40,6 @@ MARKED_INDEX: Final = 2
 """The first leader's first entry. It follows the first configuration."""
 
 _PREFIX: Final = b"first state "
-# A start waits so long for `persist`. A database that takes longer is not empty.
-_PERSIST_SECONDS: Final = 5.0
 # A leader sends no entries while it writes or sends a snapshot. One that offers the log again and
 # again has failed, or never sends one, as in Go. The member refuses so often, and for so long.
 _REFUSALS_MIN: Final = 3
@@ -98,7 +102,7 @@ class FirstState:
         state = StateBytes()
         try:
             snapshot = await worker.call(Capture(self._fsm, worker).take)
-            async with asyncio.timeout(_PERSIST_SECONDS):
+            async with asyncio.timeout(PERSIST_SECONDS):
                 self.mark = _PREFIX + await worker.call(checksum, snapshot, progress, state.add)
             self._to_store = await worker.call(state.encode)
         except asyncio.CancelledError:

@@ -1,9 +1,11 @@
 """Decide whether a new member gets a snapshot or the log from its beginning.
 
 A snapshot is better in two cases. A state on disk may have had rows before the log. And a new
-release may apply old commands differently (`NewMembers.is_fresh`). But the log may be all that
-works, and commits may be waiting for the member. So after a bounded time it gets the log, and the
-leader warns.
+release may apply old commands differently (`NewMembers.is_fresh`).
+
+So a state on disk gets the log only if its program has no snapshots. If a snapshot merely fails,
+the leader tries again for as long as it takes. A state in memory gets the log, and the leader
+warns, if no snapshot can be taken in a bounded time.
 """
 
 from __future__ import annotations
@@ -12,11 +14,16 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafthttp.raft.errors import RaftError, RemoteError, ShutdownError, SnapshotError
+from rafthttp.raft.errors import (
+    ConfigurationChangeError,
+    RaftError,
+    RemoteError,
+    ShutdownError,
+    SnapshotError,
+)
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.silence import outlast_silence, result_of
 from rafthttp.raft.runtime.snapshots.take import Snapshots
@@ -35,21 +42,13 @@ NO_STORE: Final = "no snapshot store"
 NO_RESTORE: Final = "its FSM.restore reads no snapshot"
 """The errors with which a member refuses a snapshot that no further attempt would bring in."""
 
-# A snapshot that fails is tried so often, and for so long. Callers wait some seconds for a join.
-_ATTEMPTS_MIN: Final = 3
+# `prepare` tries a snapshot that fails for so long. Callers wait some seconds for a join.
 _RETRY_SECONDS: Final = 10.0
 # The copy of a database of 2 GB, during which `persist` writes nothing, has taken two minutes.
 _SILENT_SECONDS: Final = 600.0
-# The limits for failures and for a slow snapshot, while nothing is committed without the member.
-_URGENT_RETRY_SECONDS: Final = 1.0
+# The limit for a slow snapshot, while nothing is committed without the member.
 _URGENT_WAIT_SECONDS: Final = 30.0
 _LOOK_SECONDS: Final = 0.1
-
-
-@dataclass(slots=True)
-class _Failures:
-    since_seconds: float
-    count: int = 0
 
 
 class NewMembers:
@@ -69,7 +68,6 @@ class NewMembers:
         self._is_on_disk = is_on_disk
         self._clock = asyncio.get_running_loop().time
         self._gets_log: set[ServerID] = set()
-        self._failures: dict[ServerID, _Failures] = {}
         self._first: asyncio.Task[SnapshotMeta] | None = None
         """Takes this server's first snapshot, for all members that wait for one."""
         self._advances = 0
@@ -93,7 +91,7 @@ class NewMembers:
         """
         core = self._owner.core
         if core.match_index(peer) >= FIRST_ENTRIES:  # it has joined, and may have lost its disk now
-            self._forget(peer)
+            self._gets_log.discard(peer)
         if self._snapshots.store is None or peer in self._gets_log:
             return 0
         if self.is_fresh():
@@ -111,6 +109,7 @@ class NewMembers:
         Failures may use up half of the time until the caller's deadline.
 
         Raises:
+            ConfigurationChangeError: definite; the snapshot has failed again and again.
             ShutdownError: definite.
         """
         core = self._owner.core
@@ -121,7 +120,7 @@ class NewMembers:
             is_new = not core.configuration.has_vote(peer) and not core.match_index(peer)
             if not (is_new and self._is_awaited(peer, changed)):
                 continue
-            self._forget(peer)
+            self._gets_log.discard(peer)
             attempts = 0
             while self.lacks_snapshot:
                 try:
@@ -129,9 +128,14 @@ class NewMembers:
                 except ShutdownError:
                     raise
                 except RaftError as error:
-                    if _is_lasting(error) or self._clock() >= ends:
+                    if _has_no_snapshots(error):
                         self._give_log(peer, error)
                         break
+                    if self._clock() >= ends:
+                        raise ConfigurationChangeError(
+                            f"{peer} has got no vote, because the snapshot that it needs has"
+                            f" failed: {error}. Remove the cause, and try again"
+                        ) from error
                     pause = backoff(_LOOK_SECONDS, _RETRY_SECONDS, attempts)
                     await asyncio.sleep(min(pause, ends - self._clock()))
                     attempts += 1
@@ -155,42 +159,29 @@ class NewMembers:
                 self._advances = progress.advances
                 self._advanced_at_seconds = self._clock()
             if self._clock() - self._advanced_at_seconds >= _SILENT_SECONDS:
-                raise _TooSlowError(f"the snapshot has written nothing for {_SILENT_SECONDS:g} s")
+                raise SnapshotError(f"the snapshot has written nothing for {_SILENT_SECONDS:g} s")
             is_late = self._clock() - began >= _URGENT_WAIT_SECONDS
             if is_late and self._is_awaited(peer, self._owner.core.configuration):
-                raise _TooSlowError(
+                raise SnapshotError(
                     f"commits have waited for the snapshot for {_URGENT_WAIT_SECONDS:g} s"
                 )
 
     def failed(self, peer: ServerID, error: Exception) -> None:
-        """Note that a member did not get its snapshot, and give it the log if that was enough."""
+        """Note that a member did not get its snapshot, and give it the log if that may do."""
         if not self.lowest_probe(peer) or self._owner.applier.withheld is not None:
             return
-        if _is_lasting(error) or (self.lacks_snapshot and not self._is_on_disk):
+        if _has_no_snapshots(error) or (self.lacks_snapshot and not self._is_on_disk):
             self._give_log(peer, error)
-        elif self._is_on_disk:
-            failures = self._failures.setdefault(peer, _Failures(self._clock()))
-            failures.count += 1
-            is_urgent = self._is_awaited(peer, self._owner.core.configuration)
-            seconds = _URGENT_RETRY_SECONDS if is_urgent else _RETRY_SECONDS
-            is_over = self._clock() - failures.since_seconds >= seconds
-            if is_over and failures.count >= _ATTEMPTS_MIN:
-                self._give_log(peer, error)
 
     def keep(self, wanted: Collection[ServerID]) -> None:
         """Forget the servers that this server no longer replicates to."""
-        for peer in {*self._gets_log, *self._failures}.difference(wanted):
-            self._forget(peer)
+        self._gets_log.intersection_update(wanted)
 
     async def close(self) -> None:
         """Stop waiting for the first snapshot."""
         if self._first is not None:
             self._first.cancel()
             await asyncio.wait({self._first})
-
-    def _forget(self, peer: ServerID) -> None:
-        self._gets_log.discard(peer)
-        self._failures.pop(peer, None)
 
     def _is_awaited(self, peer: ServerID, configuration: Configuration) -> bool:
         """Return whether the voters that answer and have a log are no quorum without this one."""
@@ -230,14 +221,11 @@ class NewMembers:
         )
 
 
-class _TooSlowError(SnapshotError):
-    """The first snapshot is still being written, and a member cannot wait any longer."""
-
-
-def _is_lasting(error: Exception) -> bool:
+def _has_no_snapshots(error: Exception) -> bool:
+    """Return whether a program lacks `FSM.snapshot`, `FSM.restore` or a snapshot store."""
     if isinstance(error, RemoteError):
         return NO_STORE in str(error) or NO_RESTORE in str(error)
-    return isinstance(error, _TooSlowError) or isinstance(error.__cause__, NotImplementedError)
+    return isinstance(error.__cause__, NotImplementedError)
 
 
 def warn_of_replay(peer: ServerID, what: str, error: Exception) -> None:

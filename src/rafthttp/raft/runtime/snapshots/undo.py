@@ -7,7 +7,8 @@ incomplete. So the server restores it again:
 - if it has no snapshot yet, from a copy of the state, written before `FSM.restore` is called. The
   copy is never visible as a snapshot, and a start deletes what a crash left of it.
 
-A new member may also go on if `FSM.restore` never works, but has changed nothing: it gets the log.
+A new member may also go on if `FSM.restore` has changed nothing. It waits for the next snapshot, or
+gets the log if that method is a stub.
 """
 
 from __future__ import annotations

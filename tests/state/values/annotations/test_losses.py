@@ -1,4 +1,4 @@
-"""An argument that would lose fields, or have stars for a secret, is refused before it is sent."""
+"""An argument or a result that would lose fields, or have stars for a secret, is refused."""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -16,7 +16,7 @@ from werkzeug.datastructures import MultiDict
 
 from harness.state.portraits import assert_same
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, command, query
+from rafthttp import ResultUnavailableError, StateMachine, command, query
 
 
 class Payment(BaseModel):
@@ -412,11 +412,46 @@ def test_the_extra_fields_of_a_subclass_arrive_in_its_base():
         assert kept(Payment, OpenPayment(cents=5, tip=1)).model_extra == {"tip": 1}
 
 
-def test_a_result_loses_its_fields_with_a_warning_because_the_command_has_run():
-    class Bank(StateMachine):
-        @command
-        def last(self) -> Payment:
-            return TRANSFER
+def returner_of(annotation, value):
+    def give(self):
+        self.calls += 1
+        return value
 
-    with pytest.warns(UserWarning, match="without account"):
-        assert Members(Bank).call(Bank.last).model_dump() == {"cents": 5}
+    def show(self):
+        return value
+
+    give.__annotations__ = show.__annotations__ = {"return": annotation}
+    body = {"__annotations__": {"calls": int}, "give": command(give), "show": query(show)}
+    return type("Returner", (StateMachine,), body)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "text"),
+    [
+        (Payment, TRANSFER, "would lose account"),
+        (list[Price], [Offer(5, "12")], "would lose account"),
+        (Any, Hidden(cents=5, note="n"), "would lose note"),
+        (Any, Login(password="hunter2"), "in place of a secret"),
+    ],
+)
+def test_a_result_that_would_lose_a_field_or_a_secret_is_unavailable(annotation, value, text):
+    machine = returner_of(annotation, value)
+    members = Members(machine)
+    with pytest.raises(ResultUnavailableError, match=f"the command was applied.*{text}"):
+        members.call(machine.give)
+    assert members.first.state.calls == 1
+    with pytest.raises(ResultUnavailableError, match=text):
+        members.call(machine.show)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Payment, Formatted(cents=5), Payment(cents=5)),
+        (Any, Offer(5, "12"), {"cents": 5, "account": "12"}),
+    ],
+)
+def test_a_result_that_loses_only_its_class_arrives_with_a_warning(annotation, value, expected):
+    machine = returner_of(annotation, value)
+    with pytest.warns(UserWarning, match="arrives as a"):
+        assert Members(machine).call(machine.give) == expected

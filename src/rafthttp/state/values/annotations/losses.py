@@ -32,8 +32,8 @@ class MayDrop(Enum):
 
     Attributes:
         NOTHING: for a caller, who can still correct the argument.
-        KEYS: the further keys of a dictionary, for a task that is already stored.
-        ANYTHING: for a result, whose command has run, and for a subscriber.
+        KEYS: the further keys of a dictionary, for a result, and for a task that is already stored.
+        ANYTHING: for a reader whose program may be older, such as a client or a subscriber.
     """
 
     NOTHING = auto()

@@ -444,6 +444,15 @@ def test_a_result_that_would_lose_a_field_or_a_secret_is_unavailable(annotation,
         members.call(machine.show)
 
 
+@pytest.mark.parametrize("annotation", [Price, Price | None])
+def test_a_result_of_another_named_class_loses_no_field_either(annotation):
+    class Shop(returner_of(annotation, Noted(5, "paid"))):
+        notes: list[Noted]
+
+    with pytest.raises(ResultUnavailableError, match=r"was applied.*would lose note"):
+        Members(Shop).call(Shop.give)
+
+
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
     [

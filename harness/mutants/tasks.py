@@ -138,7 +138,7 @@ def calls_of_tasks_are_renumbered(patch: Patch) -> None:
 
 def all_members_take_tasks(patch: Patch) -> None:
     """The setting that keeps tasks out of a member has no effect."""
-    patch.set(task_settings, "parse_switch", lambda *_: True)
+    patch.set(task_settings, "read_switch", lambda *_, **__: True)
 
 
 _DISTURBED: Final = Plan(1, ("tasks",), ("disturbed_tasks",))

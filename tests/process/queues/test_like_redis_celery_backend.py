@@ -27,7 +27,7 @@ ROUND_TRIPS_MAX = {
     "mark_as_retry": 3,
     "on_chord_part_return": 12,
 }
-"""The manual lists these calls, which can need more round trips than with Redis."""
+"""The docstring of `Backend` lists the calls that can need more round trips than with Redis."""
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ ONLY_WITH_REDIS = {
     "sweep_bindings",
 }
 ROUND_TRIPS_MAX = {"queue_bind": 3, "queue_unbind": 2, "basic_publish": 2}
-"""The manual lists these calls, which can need more round trips than with Redis."""
+"""`Transport` documents these calls, which can need more round trips than with Redis."""
 
 
 @pytest.fixture

@@ -30,9 +30,9 @@ class Transport(virtual.Transport):
     passed, even with `retry=False`. It finishes each attempt, which can take a whole `timeout`.
 
     `revoke` returns once the cluster has stored the revocation, which takes one write for each
-    1,000 ids and one for the broadcast. It waits for no worker, unless you pass `reply=True`. In an
-    outage, it raises `OperationalError` only if it cannot make its first connection, or if its
-    broadcast may have been sent.
+    1,000 ids and one for the broadcast. It waits for no worker, unless you pass `reply=True`, and
+    its own `timeout` limits only that wait. In an outage, it raises `OperationalError` only if it
+    cannot make its first connection, or if its broadcast may have been sent.
 
     Rare failures have these results:
 
@@ -67,6 +67,8 @@ class Transport(virtual.Transport):
       `conn_or_acquire`, `create_publish_batch`, `priority`, `maybe_reauth`,
       `maybe_refresh_binding_expiry` and `sweep_bindings`, and the backend's `client`,
       `result_consumer`, `on_connection_error` and `on_result_fulfilled`.
+    - A new `queue_bind` takes a lock and three round trips, and `queue_unbind` a lock and two.
+      Publishing to a fanout exchange takes two. `Backend` lists the round trips of its own calls.
 
     Raises:
         ConfigError: the URL or an option is not valid.

@@ -88,6 +88,9 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     messages were sent before the call. In an outage, they succeed after at most 2 s, and the layer
     decides by the messages' timestamps.
 
+    `group_send` takes two round trips, and one more, in parallel, for each named channel in the
+    group. `flush` takes about four, and one more for each named channel.
+
     Raises:
         ImproperlyConfigured: an argument is not valid.
     """

@@ -106,14 +106,19 @@ class Cache(BaseCache):
     one more `get`.
 
     An async call makes its keys on the request's thread, as Django's own backends do. So a
-    `KEY_FUNCTION` or `make_key` may read a tenant from `django.db.connection`.
+    `KEY_FUNCTION` or `make_key` may read a tenant from `django.db.connection`. Without such code,
+    an async call needs no thread.
+
+    Two calls take more round trips than with Redis. `clear` takes one for each of the four
+    namespaces, and `touch` takes two, because it checks the value's signature.
 
     Sentry cannot parse a list of addresses without a slash before each comma. So if Sentry is
     imported, such a `LOCATION` is respelled in `settings.CACHES`, with the same meaning.
 
     Raises:
         ImproperlyConfigured: an option is not valid. Django's checks create every cache, so
-            `manage.py check` raises it, too.
+            `manage.py check` raises it, too. That needs no entry in `INSTALLED_APPS`, and no
+            running member.
     """
 
     @hides_variables

@@ -186,9 +186,7 @@ def test_no_process_of_a_server_repeats_a_secret(command, flag, tmp_path):
 
 @pytest.mark.parametrize("as_path", [str, os.path.abspath])
 def test_a_missing_file_is_named_by_its_setting(as_path):
-    with pytest.raises(
-        RaftHttpError, match=r"RAFTHTTP_SECRET_FILE\): No such file.* Give the path"
-    ):
+    with pytest.raises(RaftHttpError, match=r"RAFTHTTP_SECRET_FILE\): No such file.* is the path"):
         read_secrets(as_path("missing"))
 
 

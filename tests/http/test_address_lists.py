@@ -57,6 +57,8 @@ def test_every_way_to_write_a_list_gives_the_same_addresses() -> None:
         ("a:x", "no port"),
         ("::1:80", "needs brackets"),
         ("a+b:1", "neither a name nor an IP address"),
+        ("*:1", "no host"),
+        (":1", "no host"),
         ("ftp://a:1", "another scheme"),
         ("0.0.0.0:1", "names no host"),
         ("http://a:1/raft", "pass the path"),

@@ -111,7 +111,9 @@ def _parse_url(entry: str, place: str, default_scheme: str) -> Url:
     except ValueError:  # its text quotes the entry
         raise refusal(_WRONG_HOST) from None
     if parts.scheme and parts.scheme not in _PORTS:
-        raise refusal("it has another scheme")
+        raise refusal("it has another scheme than http:// or https://")
+    if parts.netloc.rpartition(":")[0] in ("", "*") and not _HOST.fullmatch(host):
+        raise refusal("it has no host. To listen on all interfaces, write 0.0.0.0 as the host")
     if not _HOST.fullmatch(host) or not entry.isprintable():
         raise refusal(_WRONG_HOST)
     try:

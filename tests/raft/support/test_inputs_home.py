@@ -9,6 +9,7 @@ import pytest
 
 from rafthttp import ConfigError
 from rafthttp.http.security.secret_files import shared_secret_file
+from rafthttp.member.data_dirs import check_linked, read_note
 from rafthttp.raft.support.inputs import parse_file_path
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as two users")
@@ -57,6 +58,23 @@ def test_data_in_the_users_own_home_are_named_if_home_is_closed(homes, monkeypat
             parse_file_path("~/data")
         with pytest.raises(ConfigError, match=both.format(".local/state/raft-http")):
             shared_secret_file()
+
+
+def test_a_closed_home_does_not_hide_the_note_of_a_data_directory(homes, monkeypatch):
+    (homes / "shared/1").mkdir()
+    (homes / "shared/current").symlink_to("1")
+    with acting_as(USER):
+        monkeypatch.setenv("HOME", f"{homes}/own")
+        check_linked(homes / "shared/current")  # notes where the link leads
+        monkeypatch.setenv("HOME", f"{homes}/closed")
+        with pytest.raises(ConfigError, match=f"set HOME={homes}/own"):
+            check_linked(homes / "shared/current")
+
+
+def test_a_user_without_a_home_has_no_notes_to_miss(homes, monkeypatch):
+    monkeypatch.delenv("HOME", raising=False)
+    with acting_as(USER + 1):
+        assert read_note(str(homes)) is None
 
 
 def test_an_open_home_of_another_user_is_used(homes, monkeypatch):

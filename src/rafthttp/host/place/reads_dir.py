@@ -67,7 +67,7 @@ def make_proof(key: str, signer: Role, challenge: Challenge, claim: Claim) -> by
 def find_reads_dir() -> Path | None:
     """Return the directory of RAFTHTTP_READS_DIR if that is set, or raise `ConfigError`."""
     setting = os.environ.get("RAFTHTTP_READS_DIR", "")
-    return parse_file_path(setting).absolute() if unquoted(setting) else None
+    return parse_file_path(setting, "RAFTHTTP_READS_DIR").absolute() if unquoted(setting) else None
 
 
 def check_only_owner_writes(directory: Path) -> None:

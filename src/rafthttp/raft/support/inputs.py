@@ -176,6 +176,10 @@ def _uncommented(line: str, name: str) -> str:
     return text
 
 
+class UnknownHomeError(ConfigError):
+    """A path begins with the home directory of a user who has none."""
+
+
 def parse_file_path(value: str | os.PathLike[str], name: str = "a path") -> Path:
     """Return the path of a file or directory. `~`, `~user` or `$HOME` at its start is expanded.
 
@@ -203,7 +207,7 @@ def _expand_home(text: str, name: str) -> Path:
     try:
         path = Path(text).expanduser()
     except RuntimeError:
-        raise ConfigError(
+        raise UnknownHomeError(
             f"{name} begins with a home directory that is unknown; set HOME, write the full path,"
             " or begin it with ./ if ~ is part of the name"
         ) from None

@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,17 @@ def test_a_mode_and_its_role_end_with_their_block():
             assert process.runner.mode.caller_starts_jobs
         assert (process.runner.mode, process.role) == (outer, ProcessRole.MEMBER)
     assert (process.runner.mode.hands_over, process.role) == (True, ProcessRole.CLIENT)
+
+
+async def test_the_settings_of_a_mode_do_not_reach_the_next_start():
+    node = Node(Empty, id="own")
+    runner = node.process.runner
+    settings = replace(runner.arguments.settings, id="pinned")
+    with node.process.running_as(RunMode(settings=settings)):
+        async with node:
+            assert runner.settings.id == "pinned"
+    async with node:
+        assert runner.settings.id == "own"
 
 
 def test_the_late_end_of_an_earlier_tests_block_leaves_the_present_mode():

@@ -134,6 +134,15 @@ def test_moving_a_task_again_and_again_takes_no_room():
     assert len(copy.state.undated) <= 1
 
 
+def test_a_task_that_a_command_has_delayed_becomes_due_without_a_further_write():
+    copy = QueueCopy(Diary)
+    copy.run(Diary.book, "tea", 60)
+    assert copy.state.undated  # a command knows no time, so the message has no timer yet
+    copy.wait(0)
+    copy.wait(61)
+    assert len(copy.state.message_queues[QUEUE].waiting) == 1
+
+
 def test_a_command_and_a_caller_cancel_each_others_tasks():
     copy = QueueCopy(Diary)
     copy.run(Diary.book, "größe", 60)

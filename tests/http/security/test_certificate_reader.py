@@ -106,6 +106,16 @@ def test_an_intermediate_does_not_stand_for_an_unreadable_certificate(tmp_path):
     assert (report.certificate, report.authority, report.lacks_client_auth) == (None, None, False)
 
 
+def test_a_stranger_does_not_stand_for_the_issuer_of_an_unreadable_certificate(tmp_path):
+    root = make_authority("root", ends=5 * DAY)
+    own = issue(root)
+    paths = write_files(tmp_path, own, [])
+    (tmp_path / "chain.pem").write_bytes(to_pem(UNREADABLE["version 2"](to_der(own))))
+    (tmp_path / "ca.pem").write_bytes(root.pem + make_authority("unused", ends=500 * DAY).pem)
+    files = TLSFiles(cert=tmp_path / "chain.pem", key=paths["key"], ca=tmp_path / "ca.pem")
+    assert report_tls(files, time.time()).authority is None  # and not the end of "unused"
+
+
 @pytest.mark.slow
 def test_no_changed_byte_raises_or_warns():
     der = to_der(issue(make_authority()))

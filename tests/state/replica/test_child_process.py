@@ -12,7 +12,9 @@ import sys
 import threading
 from contextlib import closing, contextmanager
 from pathlib import Path
+from unittest import mock
 
+import psutil
 import pytest
 
 from harness.processes.program import Program
@@ -228,6 +230,17 @@ def test_a_silent_child_that_computes_goes_on_until_the_sink_raises(monkeypatch)
     with closing(ChildProcess(lambda _: any(iter(int, 1)))) as child, pytest.raises(StopIteration):
         child.copy_to(Sink())
     assert not Path(f"/proc/{child._pid}").exists()
+
+
+def test_the_work_of_another_thread_does_not_hide_a_stalled_first_thread(monkeypatch):
+    process = mock.Mock()
+    process.status.return_value = psutil.STATUS_SLEEPING
+    process.threads.return_value = [
+        mock.Mock(id=7, user_time=1.0, system_time=0.5),
+        mock.Mock(id=8, user_time=60.0, system_time=0.0),
+    ]
+    monkeypatch.setattr(psutil, "Process", lambda _: process)
+    assert child_process._activity(7) == (False, 1.5)  # the first thread has the process's id
 
 
 @pytest.mark.slow

@@ -83,6 +83,7 @@ nav:
   - Processes:
       - processes/run-a-member.md
       - processes/web-servers.md
+      - processes/daemon.md
       - processes/fleet.md
       - processes/your-process.md
   - Deploy:

@@ -25,9 +25,12 @@ def make_run(reader: Reader, code: str) -> None:
         reader.replace[name] = f"${name}"
 
 
-def start_on_hosts(reader: Reader, code: str, files: Mapping[str, str]) -> list[Program]:
+def start_on_hosts(
+    reader: Reader, code: str, files: Mapping[str, str], *, exports: str = ""
+) -> list[Program]:
     """Copy files to each host, and run a block there, with that host in place of the first.
 
+    `exports` is a block that runs before it, and is the same on all hosts.
     Returns the server of each host. The reader stays on the last one.
     """
     for host in HOSTS:
@@ -35,5 +38,5 @@ def start_on_hosts(reader: Reader, code: str, files: Mapping[str, str]) -> list[
         for name, text in files.items():
             reader.save(name, text)
             (reader.directory / name).chmod(0o600)  # as `scp -p` leaves a secret
-        reader.run(code.replace(HOSTS[0], host, 1))
+        reader.run(exports + code.replace(HOSTS[0], host, 1))
     return reader.servers[-len(HOSTS) :]

@@ -1,4 +1,4 @@
-"""The web servers that tests serve the endpoint with: the table in docs/processes/web-servers.md.
+"""The web servers that tests serve the endpoint with: a table in docs/processes/web-servers.md.
 
 `SERVERS` is the only list. A new web server needs a row here and in that page; then
 `tests/http/servers/` runs it with both carriers, with and without TLS, and stops it.

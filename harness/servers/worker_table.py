@@ -1,4 +1,4 @@
-"""The web servers with several workers: the second table in docs/processes/web-servers.md.
+"""The web servers with several workers: a table in docs/processes/web-servers.md.
 
 `tests/process/hosts/test_passed_sockets.py` runs each of these command lines, and compares the
 page.

@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 CELERY = "docs/redis/celery.md"
 CHANNELS = "docs/redis/channels.md"
+MEMBER = "docs/processes/run-a-member.md"
 MOVE = "docs/redis/moving.md"
 TASKS = "docs/redis/django-tasks.md"
 TUTORIAL = "docs/start/celery.md"
@@ -85,10 +86,12 @@ def test_celery_runs_in_django_in_a_test_and_on_three_hosts_of_which_one_is_lost
         reader.save("test_tasks.py", block(CELERY, "start_worker"))
         reader.run(block(CELERY, "$ pytest"))
 
-        reader.run(block("docs/start/fastapi.md", "$ rafthttp secret"))
-        secret = {"secret.txt": reader.enter("cat secret.txt")}
-        first, *_ = start_on_hosts(reader, block(CELERY, "--members"), secret)
-        reader.healthy(3, "secret.txt", "10.0.0.1:8100")
+        reader.run(block(MEMBER, "$ rafthttp secret"))
+        secret = {"secret": reader.enter("cat ~/secret")}
+        exports = block(MEMBER, "export RAFTHTTP_MEMBERS")
+        start = block(MEMBER, "--listen 10.0.0.1")
+        first, *_ = start_on_hosts(reader, start, secret, exports=exports)
+        reader.healthy(3, "secret", "10.0.0.1:8100")
         reader.interrupt(first)
         reader.replace["rafthttp://127.0.0.1:8100"] = inline(CELERY, "rafthttp://10.")
         start_celery_project(reader, block(CELERY, "CELERY_BROKER_URL"))

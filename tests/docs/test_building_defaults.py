@@ -15,7 +15,6 @@ from rafthttp.contrib.django import tasks_backend, tasks_worker
 from rafthttp.features.cache import records as cache
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.runner import pause_after
-from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import ring
 from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.tasks import TaskRegistry
@@ -53,7 +52,6 @@ QUANTITIES = [
     ("features/locks", default(Node.lock, "ttl"), SECONDS),
     ("features/jobs", JOB_TTL, SECONDS),
     ("features/jobs", pause_after(100), SECONDS),
-    ("features/tasks", STOP_SECONDS, SECONDS),
     ("features/tasks", WORKER_TTL, SECONDS),
     ("features/tasks", sum(map(pause_after, range(1, ATTEMPTS))), SECONDS),
     ("features/broadcasts", ring.BROADCASTS_MAX, "broadcasts"),

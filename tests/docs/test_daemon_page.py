@@ -13,7 +13,7 @@ from harness.pages import Reader, block, follow, inline
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 
-PAGE = "docs/processes/web-servers.md"
+PAGE = "docs/processes/daemon.md"
 DAEMON = block(PAGE, "class Store")
 
 
@@ -71,8 +71,7 @@ def test_one_daemon_runs_alone_and_three_keep_every_write_through_a_kill_of_thei
         reader.run(commands[address])
         return reader.servers[-1]
 
-    not_run = {"gunicorn -k asgi": "it names a server in a table; test_passed_sockets.py runs it"}
-    with follow(PAGE, not_run=not_run) as reader, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
+    with follow(PAGE) as reader, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
         reader.save("daemon.py", DAEMON)
         run_alone(reader)
 

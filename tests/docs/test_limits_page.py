@@ -23,7 +23,6 @@ from rafthttp.member.releases.migration_backups import BACKUPS_MAX
 from rafthttp.raft.runtime.snapshots import undo
 from rafthttp.raft.storage.shrink import MOVED_BY_ERASURE_BYTES_MAX
 from rafthttp.state.expiring import TTL_SECONDS_MAX
-from rafthttp.state.sessions import answers
 from rafthttp.state.sessions import table as sessions
 from rafthttp.state.values import packing
 
@@ -40,15 +39,12 @@ TABLES = {
         "levels of nesting in an argument": packing.ARGUMENT_DEPTH_MAX,
         "levels of nesting in a field or result": packing.DEPTH_MAX,
         "a result that a member sends to a web worker or a client": ANSWER_SIZE_BYTES_MAX,
-        "a result that is kept for a retry": answers.ANSWER_SIZE_BYTES_MAX,
-        "keys of `call_once`, with their results": sessions.KEYS_SIZE_BYTES_MAX,
         "clients' sessions, with their results": sessions.SESSIONS_SIZE_BYTES_MAX,
         "time of a migration in its trial": MIGRATION_SECONDS,
         "backups from before migrations, on each member": BACKUPS_MAX,
-        "a state on disk that is saved before a first snapshot arrives": undo._SAVED_SIZE_BYTES_MAX,
+        "the backup of a state on disk before its first snapshot": undo._SAVED_SIZE_BYTES_MAX,
         "a key of the key-value service": model.KEY_SIZE_BYTES_MAX,
         "the log that a leader keeps for a member that catches up": CONFIG.catch_up_bytes_max,
-        "the entries that are written while a member erases": MOVED_BY_ERASURE_BYTES_MAX,
     },
     "features/tasks": {
         "due messages of one queue": queues.SIZE_BYTES_DEFAULT,
@@ -77,7 +73,7 @@ TABLES = {
         "keys in one call": cache.KEYS_MAX,
         "size of one call": cache.OPERATION_SIZE_BYTES_MAX,
         "size of one call's answer": feature._ANSWER_SIZE_BYTES_MAX,
-        "the table for local reads": table.SIZE_BYTES,
+        "the shared memory for local reads": table.SIZE_BYTES,
         "keys in one local read": table.READ_KEYS_MAX,
         "size of one local read": table.RECORD_BYTES_MAX,
         "keys that a member marks as recently read, per second": samples.SAMPLE_KEYS_MAX,
@@ -105,6 +101,7 @@ SENTENCES = [
     ("features/jobs", "{} jobs", jobs.JOBS_MAX),
     ("features/jobs", "{} characters", job.NAME_LENGTH_MAX),
     ("features/tasks", "{} bytes of overhead", queues.MESSAGE_COST_BYTES),
+    ("operate/erase", "{} MiB of entries", MOVED_BY_ERASURE_BYTES_MAX / MIB),
     ("redis/cache", "{} bytes of overhead", cache.KEY_COST_BYTES),
     ("redis/channels", "{} MiB", layer._MESSAGE_BYTES_MAX / MIB),
     ("redis/moving", "{} MiB", cache.VALUE_SIZE_BYTES_MAX / MIB),

@@ -8,7 +8,6 @@ from harness.pages import ROOT
 from rafthttp.client.client import _TIMEOUT_SECONDS
 from rafthttp.features.cache import records as cache
 from rafthttp.features.jobs.task_settings import STOP_SECONDS
-from rafthttp.features.queues import records as queues
 from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 
@@ -19,13 +18,10 @@ def read_guide(name):
 @pytest.mark.parametrize(
     ("guide", "text"),
     [
-        ("deploy/checklist", f"The default is only {STOP_SECONDS:g} seconds"),
-        ("deploy/checklist", f"Allow {_END_SECONDS:g} seconds more"),
-        ("deploy/checklist", f"new tasks once {queues.SIZE_BYTES_DEFAULT >> 20} MiB"),
+        ("processes/run-a-member", f"running tasks only {STOP_SECONDS:g} s"),
+        ("processes/run-a-member", f"Allow {_END_SECONDS:g} s more"),
         ("deploy/checklist", f"each has {cache.SIZE_BYTES_DEFAULT >> 20} MiB"),
-        ("deploy/checklist", f"timeouts of {_TIMEOUT_SECONDS:g} seconds"),
         ("changes/deploy-a-change", f"timeout of {_TIMEOUT_SECONDS:g} s by default"),
-        ("operate/troubleshoot", f"only {STOP_SECONDS:g} seconds by default"),
     ],
 )
 def test_a_guide_has_the_default_of_the_code(guide, text):
@@ -50,10 +46,3 @@ def test_a_guide_has_the_default_of_the_code(guide, text):
 def test_a_guide_has_the_setting_of_the_deployed_file(guide, text, file, setting):
     (number,) = re.findall(rf"{setting}(\d+)", (ROOT / "deploy" / file).read_text())
     assert text.format(number) in read_guide(guide)
-
-
-def test_the_checklist_has_the_first_two_sizes_of_the_reference():
-    limits = (ROOT / "docs/reference/limits.md").read_text("utf-8")
-    sizes = r"\| \d+ GiB \| \d+ GiB \|"
-    celery, with_cache, _ = re.findall(sizes, limits)
-    assert re.findall(sizes, read_guide("deploy/checklist")) == [celery, with_cache]

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from pydantic import BaseModel, ByteSize, Field, HttpUrl, PositiveInt, SecretStr
 
-from harness.pages import block
+from harness.pages import block, run_python
 from harness.state.typed_members import Members
 from rafthttp import (
     CommandError,
@@ -94,6 +94,12 @@ def nested(depth):
 def test_a_listed_type_is_kept_inside_any(value):
     found = kept(Any, value)
     assert (type(found), repr(found)) == (type(value), repr(value))
+
+
+async def test_the_first_example_prints_what_its_comment_shows(capsys):
+    code = block("docs/state/values.md", "class Shop")
+    await run_python(code)
+    assert capsys.readouterr().out == code.rpartition("# ")[2]
 
 
 def test_only_the_annotated_attribute_of_the_example_is_a_field():

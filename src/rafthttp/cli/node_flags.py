@@ -58,7 +58,7 @@ def _add_proxy_flags(parser: Parser) -> None:
     parser.option("--root-path", "PREFIX", "what a proxy in front removes from each path", word, "")
     text = "serve without TLS behind a proxy that ends it"
     parser.switch("--tls-at-proxy", text, variable="RAFTHTTP_TLS_AT_PROXY")
-    text = "how to dial other members; auto tries raw first"
+    text = "connect to members by a raw HTTP upgrade or by WebSocket; auto tries raw first"
     parser.option("--carrier", "auto|raw|websocket", text, default=_DEFAULT.carrier)
     add_timeout(parser, _DEFAULT.timeout, "for a handshake, join or leave")
 

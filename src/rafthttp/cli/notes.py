@@ -27,8 +27,9 @@ failure, the exit code is 1. `MODULE:NODE`, `COMMAND`, `--chdir` and
 `--watchdog` need WSL."""
 
 _DEV: Final = """\
-It needs the extra `dev`. The cluster uses your default secret, so your other
-commands on this machine reach it with `--url` alone."""
+It needs uvicorn for an ASGI application, and gunicorn for a WSGI application.
+The extra `dev` installs both. The cluster uses your default secret, so your
+other commands on this machine reach it with `--url` alone."""
 
 _PAUSE: Final = """\
 Every command of your `StateMachine` then fails with `PausedError`, so that

@@ -52,7 +52,8 @@ app = applications.APPLICATION(sys.modules[__name__])
 
 
 def rows() -> dict[str, list[str]]:
-    table = PAGE.read_text("utf-8").partition("\n|")[2].partition("\n\n")[0]
+    section = PAGE.read_text("utf-8").partition("## Choose a server for one process")[2]
+    table = section.partition("\n|")[2].partition("\n\n")[0]
     lines = table.splitlines()
     cells = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
     assert cells[0] == ["server", *COLUMNS], "the table has other columns than this test"

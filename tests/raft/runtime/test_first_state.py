@@ -573,7 +573,38 @@ async def test_a_recovery_without_the_file_has_the_first_rows():
     assert fsm.text == "old+"
 
 
-@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub])
+@in_virtual_time
+async def test_a_first_start_fails_with_its_persist():
+    async with Servers(kind=FullDisk, n1="old") as servers:
+        with pytest.raises(DataDirectoryError, match=r"first state.*No space left"):
+            await servers.start("n1")
+        servers.kind = OnDisk
+        await servers.start("n1")
+        await servers.append("+")
+        await replace_file(servers, "n1")
+        assert await servers.append("+") == {"n1": "old++"}
+
+
+@in_virtual_time
+async def test_a_failing_persist_before_the_first_command_leaves_the_first_state():
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.leader()
+        servers.kind = FullDisk
+        with pytest.raises(DataDirectoryError, match="snapshot or persist has failed"):
+            await replace_file(servers, "n1", "old")
+        servers.kind = OnDisk
+        await servers.start("n1")
+        await servers.append("+")
+        await replace_file(servers, "n1")
+        assert await servers.append("+") == {"n1": "old++"}
+
+
+class WithoutSnapshot(OnDisk):
+    snapshot = FSM.snapshot
+
+
+@pytest.mark.parametrize("kind", [WithoutSnapshot, RaisingStub, SilentStub])
 @pytest.mark.parametrize("empty_again", ["id 1", "id 2"])
 @in_virtual_time
 async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kind, empty_again):

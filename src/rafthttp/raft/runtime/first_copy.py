@@ -95,15 +95,25 @@ class FirstCopy:
         return self._stored in (TOO_LARGE, TOO_SLOW)
 
     def adopt(self) -> None:
-        """Let a storage without a position be the first state, of which there is no snapshot."""
+        """Let a storage without a position be the first state, of which there is no snapshot.
+
+        Raises:
+            DataDirectoryError: `FSM.snapshot` or its `persist` has failed.
+        """
         if self._stored is None or self.needs_snapshot:
             return
         first = zlib.decompress(self._stored)
         present = self._read()
-        if present is not None and present.equals(first):
+        if present is None:
+            raise DataDirectoryError(
+                f"the storage of {self._server_id}'s state machine cannot be compared with its"
+                " first state: its snapshot or persist has failed. Remove the cause, and start it"
+                " again"
+            )
+        if present.equals(first):
             return
         self._keep_first(lambda: BytesIO(first))
-        self._log_store.set({FIRST_STATE: None if present is None else present.encode()})
+        self._log_store.set({FIRST_STATE: present.encode()})
 
     def adopt_in_snapshot(self, fsm: FSM, store: SnapshotStore, meta: SnapshotMeta) -> None:
         """Let the storage be the first state, in place of the snapshot `meta`.

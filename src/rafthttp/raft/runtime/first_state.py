@@ -18,6 +18,7 @@ import logging
 import math
 from typing import Final
 
+from rafthttp.raft.errors import DataDirectoryError, describe_error
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.first_copy import (
     FIRST_STATE,
@@ -73,6 +74,8 @@ class FirstState:
         """Only for a state on disk. It stays true if the reading fails."""
         self._to_store: bytes | None = None
         """From `read` to the end of `keep`: the encoded state, `TOO_LARGE` or `TOO_SLOW`."""
+        self._failure: Exception | None = None
+        """Why `read` has got none of these from a program that has snapshots."""
         self._refusals = 0
         """It is above 0 once the refusing has begun, and is never reset."""
         self._refuses_since = math.inf
@@ -115,6 +118,8 @@ class FirstState:
                 self._to_store = TOO_LARGE
             elif isinstance(error, TimeoutError):
                 self._to_store = TOO_SLOW
+            elif not isinstance(error, NotImplementedError):
+                self._failure = error
         finally:
             progress.give_up()
             worker.finish()
@@ -128,6 +133,7 @@ class FirstState:
             applied: how far the storage is.
 
         Raises:
+            DataDirectoryError: `FSM.snapshot` or its `persist` has failed.
             StorageError: the log store has failed.
         """
         workers = Workers()
@@ -136,6 +142,14 @@ class FirstState:
             stored = await worker.call(log_store.get, FIRST_STATE)
             if not applied and last_index < MARKED_INDEX:
                 await self.read()
+                if self._failure is not None:
+                    await self.workers.close()
+                    raise DataDirectoryError(
+                        f"{self._server_id} cannot keep its first state, from which it would"
+                        " rebuild a lost storage: its state machine's snapshot or persist has"
+                        f" failed with {describe_error(self._failure)}. Remove the cause, and start"
+                        " it again. Both must also work before the first command"
+                    ) from self._failure
                 stored = self._to_store
                 await worker.call(log_store.set, {FIRST_STATE: stored})
             return stored in (TOO_LARGE, TOO_SLOW)

@@ -347,7 +347,7 @@ def test_the_application_in_the_url_chooses_its_own_cache(site):
     [
         ("/staging", "django/other", "remove /staging from the URL", 1),
         ("/staging/0", "django", "where APP has", 2),
-        ("/staging?local_reads=maybe", "django", "local_reads is 'maybe'", 2),
+        ("/staging?local_reads=maybe", "django", "option local_reads is <hidden>", 2),
     ],
 )
 def test_the_url_of_one_application_deletes_no_key_of_another(site, path, namespace, cause, code):
@@ -416,7 +416,7 @@ def test_any_key_of_the_cluster_serves_and_no_other(site, tmp_path):
         write_secret(site.key_file, role_key(secret, role))
         assert site.run("keys", "default") == ["menu"]
     site.key_file = tmp_path / "other"
-    assert str(site.key_file) in site.fail("clear", "default", "--yes")
+    assert "cannot read the key file" in site.fail("clear", "default", "--yes")
     write_secret(site.key_file, new_secret())
     assert "--secret-file" in site.fail("clear", "default", "--yes")
     assert site.cache.get("menu") == "soup"

@@ -196,7 +196,8 @@ async def test_the_key_of_administrators_sets_limits_and_another_secret_does_not
                 await operator.node._ask(put)
             assert (await run("queue", "limit", "0", *which))[0].endswith("is the default")
         await operator.node._ask(put)
-        for bad in (["limit", "-1"], ["limit", "1kB", ""], ["purge", ""], ["show", "\udcff"]):
+        assert len(await run("queue", "limit", "-1", code=2)) == 1  # it is no size
+        for bad in (["limit", "1kB", ""], ["purge", ""], ["show", "\udcff"]):
             assert len(await run("queue", *bad, code=1)) == 1
         operator.key_file = tmp_path / "other"
         write_secret(operator.key_file, new_secret())

@@ -47,7 +47,7 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     ("cache", "message"),
     [
         ({"LOCATION": "redis://:hunter2@127.0.0.1:1/0"}, "still that of Redis"),
-        ({"LOCATION": "127.0.0.1:port"}, "127.0.0.1:port"),
+        ({"LOCATION": "127.0.0.1:port"}, "entry 1 is not HOST:PORT"),
         ({"OPTIONS": {"CONNECTION_POOL_KWARGS": {"ssl_certfile": "a.pem"}}}, "the option tls"),
         ({"OPTIONS": {"db": 1}}, "db would keep no data apart"),
     ],

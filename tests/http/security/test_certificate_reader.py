@@ -5,7 +5,9 @@ pytest turns each warning into an error.
 
 import logging
 import ssl
+import sys
 import time
+from types import ModuleType
 
 import pytest
 
@@ -122,3 +124,24 @@ def test_no_changed_byte_raises_or_warns():
     for at in range(len(der)):
         for byte in (0x00, 0x03, 0x13, 0x1E, 0x80, 0xA3, 0xFF):
             assert len(read_certificates(to_pem(der[:at] + bytes([byte]) + der[at + 1 :]))) == 1
+
+
+def test_a_certificate_that_is_commented_out_does_not_count():
+    old, new = make_authority("old"), make_authority("new")
+    commented = b"".join(b"# " + line for line in old.pem.splitlines(keepends=True))
+    assert [each.der for each in read_certificates(commented + new.pem)] == [to_der(new)]
+    assert [each.der for each in read_certificates(b"\xef\xbb\xbf" + new.pem)] == [to_der(new)]
+
+
+def test_tls_works_in_an_interpreter_that_cannot_load_the_library(tmp_path, monkeypatch):
+    def refuse(name):
+        raise ImportError("PyO3 modules do not yet support subinterpreters")
+
+    reader = ModuleType("reader")
+    reader.__getattr__ = refuse
+    root = make_authority()
+    paths = write_files(tmp_path, issue(root), [root])
+    monkeypatch.setitem(sys.modules, read_certificates.__module__, reader)
+    files = TLSFiles(**paths)
+    assert files.server.verify_mode == ssl.CERT_REQUIRED
+    assert report_tls(files, time.time()).certificate is None

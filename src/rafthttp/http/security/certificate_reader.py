@@ -18,7 +18,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from rafthttp.http.security.certificates import Certificate, Name, Validity
 
-_PEM: Final = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
+# OpenSSL skips a block that does not begin its line, such as one that is commented out.
+_PEM: Final = re.compile(
+    rb"(?m)^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END"
+)
 
 _REFUSALS: Final = (
     ValueError,

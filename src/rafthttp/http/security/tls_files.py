@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NoReturn, Self
 
 from rafthttp.http.security import secret_files
+from rafthttp.http.security.certificates import Certificate
 from rafthttp.http.security.renewal import LoadedFiles, find_regression
 from rafthttp.interpreter.secrecy import SecretBytes, hides_variables
 from rafthttp.raft.errors import ConfigError
@@ -144,21 +145,10 @@ class TLSFiles:
         return content
 
     def _load(self) -> LoadedFiles:
-        # Only a process with TLS pays for the import of `cryptography`.
-        from rafthttp.http.security.certificate_reader import read_certificates
-
         contents = self._read()
         client = self.make_client_context()
-        chain = read_certificates(contents[0])
-        trusted = read_certificates(contents[2])
-        for path, certificates in ((self.cert, chain), (self.ca, trusted)):
-            if None in certificates:
-                _log.info(
-                    "certificate number %d in %s breaks the rules of X.509, so its end is not"
-                    " monitored. If you depend on it, have it issued again",
-                    certificates.index(None) + 1,
-                    path,
-                )
+        chain = _list_certificates(self.cert, contents[0])
+        trusted = _list_certificates(self.ca, contents[2])
         if self.cert is None or self.key is None:
             return LoadedFiles(client, None, None, chain, trusted)
         nameless_client = None
@@ -198,6 +188,30 @@ class TLSFiles:
 def files_in_use(files: TLSFiles) -> tuple[LoadedFiles, str | None]:
     """Return what new connections use, and why they do not use the changed files, if so."""
     return files._loaded, files._renewal_error
+
+
+def _list_certificates(path: str | Path | None, pem: bytes) -> list[Certificate | None]:
+    """Return the certificates in a file, and log those whose ends cannot be monitored."""
+    if path is None:
+        return []
+    try:
+        # Only a process with TLS pays for the import of `cryptography`.
+        from rafthttp.http.security.certificate_reader import read_certificates
+    except ModuleNotFoundError:
+        raise
+    except ImportError as error:
+        # It loads into only one interpreter of a process. mod_wsgi and uWSGI may have several.
+        _log.info("the end of %s is not monitored here: %s", path, error)
+        return [None]
+    certificates = read_certificates(pem)
+    if None in certificates:
+        _log.info(
+            "certificate number %d in %s breaks the rules of X.509, so its end is not"
+            " monitored. If you depend on it, have it issued again",
+            certificates.index(None) + 1,
+            path,
+        )
+    return certificates
 
 
 def _find_file(value: str | Path | None, name: str) -> str | Path | None:

@@ -104,6 +104,8 @@ def test_a_url_keeps_its_scheme_and_path() -> None:
     [
         ("a:1, #b:1, c:1", "hides all later entries"),
         ("a:1 # b:1 c:1", "hides all later entries"),
+        ("#a:1,b:1,c:1", "hides all entries"),  # as an empty list, it would let a member run alone
+        ("# a:1\n# b:1", "hides all entries"),
         ("n1=a:1,n2=b:1", "entry 1 has the form NAME=VALUE"),
         ("n1=http://a:1", "write only HOST:PORT"),
     ],

@@ -107,6 +107,12 @@ def test_a_path_that_exists_as_it_is_written_is_never_left_behind(home: Path, gi
     assert parse_file_path(written) == written
 
 
+def test_a_minus_sign_is_no_part_of_a_switch(monkeypatch) -> None:
+    monkeypatch.setenv("SWITCH", "-1")
+    with pytest.raises(ConfigError, match="SWITCH is '-1'"):
+        read_switch("SWITCH", default=False)
+
+
 @pytest.mark.parametrize(
     ("text", "results"),
     [("", [False, True]), ('""', [False, True]), ("'On'\r", [True, True]), (" 0", [False, False])],

@@ -135,7 +135,7 @@ def parse_choice(text: str, choices: Iterable[_Choice], name: str) -> _Choice:
 
 
 def _letters(text: str) -> str:
-    return re.sub(r"[\s_-]", "", unquoted(text)).lower()
+    return re.sub(r"(?<=\w)[\s_-]+", "", unquoted(text)).lower()
 
 
 def split_list(texts: str | Iterable[str], name: str) -> list[str]:
@@ -145,12 +145,13 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     Quotes, comments, and the brackets and dashes of a list in JSON or YAML do not count.
 
     Raises:
-        ConfigError: An item is no text; or all entries are empty, as unset variables leave them.
-            The message quotes nothing, because a list of URLs may have a password.
+        ConfigError: An item is no text; all entries are empty, as unset variables leave them; or a
+            comment hides them. The message quotes nothing, because a URL may have a password.
     """
     items: list[object] = [texts] if isinstance(texts, str | bytes) else list(texts)
     entries: list[str] = []
     has_gap = len(items) > 1
+    has_port = False
     for position, item in enumerate(items, 1):
         if not isinstance(item, str):
             raise ConfigError(f"{name}: entry {position} is not a text, but {type(item).__name__}")
@@ -160,6 +161,11 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
             text = text[1:-1]
         entries += [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
         has_gap = has_gap or "," in text
+        has_port = has_port or re.search(r"\S:\d", item) is not None
+    if has_port and not entries:
+        raise ConfigError(
+            f"{name}: a # hides all entries. Delete those that are not wanted, or write one a line"
+        )
     if has_gap and not entries:
         raise ConfigError(f"{name} has only empty entries; is a variable not set?")
     return entries

@@ -14,6 +14,7 @@ import pytest
 from fastapi import FastAPI, HTTPException
 
 from harness.pages import block, run_python
+from harness.servers.certificates import issue, make_authority, write_files
 from rafthttp import Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
 
@@ -186,3 +187,12 @@ async def test_the_cause_of_a_failed_start_is_found_behind_much_output(tmp_path,
         async with TestCluster("chatty:app", 1):
             pass
     assert "loading" not in str(caught.value)
+
+
+@pytest.mark.wide
+async def test_the_tls_files_of_the_terminal_do_not_reach_the_members(tmp_path, monkeypatch):
+    root = make_authority()
+    for name, path in write_files(tmp_path, issue(root), [root]).items():
+        monkeypatch.setenv(f"RAFTHTTP_TLS_{name.upper()}", str(path))
+    async with TestCluster(make_app, 2) as cluster:  # with TLS, neither would reach the other
+        assert await cluster.leader() in cluster.members

@@ -221,6 +221,8 @@ class TestCluster:
                 "PYTHONUNBUFFERED": "1",  # or a `print` into our pipe appears only much later
                 "RAFTHTTP_RUN_TASKS": "1",  # these hosts have no `rafthttp worker`
                 "RAFTHTTP_READS_DIR": "",  # the directory belongs to the real member
+                # This cluster has plain HTTP, and the certificates are for other names.
+                **{f"RAFTHTTP_TLS_{name}": "" for name in ("CERT", "KEY", "CA")},
                 **member.environment,
             },
             self._directory / f"{member.id}.processes",

@@ -49,6 +49,8 @@ _OUTLIVES_SECONDS: Final = 15.0
 that signal for a reload."""
 _ORPHAN_SECONDS: Final = 0.3
 """How long the member serves on for the processes that the command has left."""
+_HELPER_SECONDS: Final = 0.5
+"""A helper of the command, such as multiprocessing's resource tracker, ends just after it."""
 _ORPHAN_POLL_SECONDS: Final = _ORPHAN_SECONDS / 10
 _NEW_WORKER_SECONDS: Final = 60.0
 """A reload waits this long after HUP for new workers.
@@ -407,26 +409,29 @@ class _MemberSupervisor:
         self._keeper.is_ending = True
         await self._tasks.close()
         if self._guard is not None and self._command is not None:
-            _warn_of_orphans(self._command)
+            await _warn_of_orphans(self._command)
             self._guard.close()  # it sends TERM to the command's process group
-            await _wait_for_group(self._command)
+            await _wait_for_group(self._command, _ORPHAN_SECONDS)
         seconds = END_SECONDS + self._keeper.extra_stop_seconds
         stopping_members = self._keeper.stop()
         await self._children.end_all(seconds, spared=stopping_members)
         self._keeper.close()
 
 
-def _warn_of_orphans(command: Child) -> None:
-    if command.has_process_group() and command.ended.done():
+async def _warn_of_orphans(command: Child) -> None:
+    if not command.ended.done():
+        return
+    await _wait_for_group(command, _HELPER_SECONDS)
+    if command.has_process_group():
         _log.warning(
             "the command has ended before its processes, which now get TERM. In a shell,"
             " start the server with `exec`, and never as a daemon"
         )
 
 
-async def _wait_for_group(command: Child) -> None:
+async def _wait_for_group(command: Child, seconds: float) -> None:
     """Wait a limited time until the command's process group is empty."""
-    deadline = time.monotonic() + _ORPHAN_SECONDS
+    deadline = time.monotonic() + seconds
     while command.has_process_group() and time.monotonic() < deadline:  # noqa: ASYNC110 - they are no children
         await asyncio.sleep(_ORPHAN_POLL_SECONDS)
 

@@ -46,7 +46,9 @@ async def client_of_vanished_host(directory, has_stream):
                 background = client.internals.get_background()
                 await until(lambda: bool(background.sender._pools[address]) == has_stream)
                 relay.holds = True
-                with patch.object(knocks, "host_answers", AsyncMock(return_value=False)):
+                # The host vanishes with its first answer, however long the cluster takes for that.
+                answers = AsyncMock(side_effect=lambda *_, **__: not relay.held)
+                with patch.object(knocks, "host_answers", answers):
                     yield client, address, relay
 
 

@@ -130,7 +130,8 @@ OF_THE_NODE = {
     "setting": "a TLS certificate and its key go together",
     "data": r"Seats\.taken has another type",
 }
-CAUSES = WRONG_TARGETS | IN_THE_CODE | OF_THE_NODE | {"port": "(?i)address already in use"}
+OTHERS = {"port": "(?i)address already in use", "trust": "RAFTHTTP_TRUST: entry 1 is not a network"}
+CAUSES = WRONG_TARGETS | IN_THE_CODE | OF_THE_NODE | OTHERS
 
 
 def applies(way, mistake):
@@ -142,6 +143,8 @@ def applies(way, mistake):
         return any(target in command for target in ("{asgi}", "{wsgi}", "{node}"))
     if mistake == "exit":  # the others print no traceback for it
         return way in ("dev", "test-cluster")
+    if mistake in ("setting", "trust"):  # a local cluster ignores the variables for TLS
+        return way.startswith(("dev", "test-cluster")) == (mistake == "trust")
     if mistake == "data":  # these begin with empty directories, or leave the data to the member
         return not way.startswith(("dev", "test-cluster", "worker"))
     return mistake != "port" or "{port}" in command
@@ -164,6 +167,8 @@ def make(mistake, directory, environment, words):
     (directory / "seats.py").write_text(SEATS.format(**parts) + "number = 5\n")
     if mistake == "setting":
         environment["RAFTHTTP_TLS_CERT"] = "missing.pem"
+    if mistake == "trust":
+        environment["RAFTHTTP_TRUST"] = "everybody"
     for kind in ("asgi", "wsgi", "node"):
         module, _, attribute = words[kind].partition(":")
         words[kind] = {

@@ -15,8 +15,8 @@ PAIR = "--members 127.0.0.1:8101,127.0.0.1:8102"
 SERVE = "rafthttp serve --id n2 --listen 127.0.0.1:8102 --data-dir ~/n2"
 WITHOUT_CHECK = """
 from rafthttp.cli import main
-from rafthttp.node import process
-process.refuse_bare_member = None  # as up to release 0.7
+from rafthttp.node import run_mode
+run_mode.refuse_bare_member = None  # as up to release 0.7
 main()
 """
 

@@ -77,7 +77,8 @@ def test_a_mistyped_setting_leaves_the_member_and_reaches_the_error_log(tmp_path
         wait_until(lambda: "the member runs in process" in errors.read_text())
         (host.code / "conf.py").write_text(f"raw_env = ['RAFTHTTP_{setting}=mistyped']")
         host.send(signal.SIGHUP)
-        wait_until(lambda: host.request("GET", "/process") and "mistyped" in errors.read_text())
+        cause = "mistyped" if setting == "ID" else f"RAFTHTTP_{setting}): No such file"
+        wait_until(lambda: host.request("GET", "/process") and cause in errors.read_text())
         host.wait_ready()
         if setting == "ID":  # the worker now means another member
             assert host.try_call("write", "a").status == 503

@@ -86,6 +86,8 @@ def test_keys_kill_pause_and_restart_processes_while_requests_go_on() -> None:
         assert client.post(f"{urls[2]}/A3?user=eve").status_code == 200
         press("p2", "n2 goes on")
         assert client.get(urls[1]).json() == {"A1": "ada", "A2": "bob", "A3": "eve"}
+        press("33", "starting n3")  # the second key waits until the first has killed it
+        wait_until(lambda: answers(urls[2]), "n3 is back")
         os.write(keys, b"q")
         assert process.wait(30) == 0
     with pytest.raises(httpx.ConnectError):

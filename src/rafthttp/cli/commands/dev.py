@@ -7,7 +7,7 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final
 
@@ -167,52 +167,47 @@ def _keys(cluster: TestCluster, stop: asyncio.Event) -> Generator[None]:
     out()
     previous = ""
     tasks: set[asyncio.Task[None]] = set()
+    acting = asyncio.Lock()
+
+    async def act(member_id: str, key: str) -> None:
+        async with acting:  # what a key does depends on what the earlier keys have done
+            try:
+                await _act(cluster, member_id, key)
+            except RuntimeError as error:
+                out(str(error))
 
     def on_key(key: str) -> None:
         nonlocal previous
         if key == "q":
             stop.set()
         elif f"n{key}" in cluster.members:
-            task = _act(cluster, f"n{key}", previous)
-            if task is not None:
-                tasks.add(task)
-                task.add_done_callback(tasks.discard)
+            task = asyncio.create_task(act(f"n{key}", previous))
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
         previous = key
 
     with reading_keys(on_key):
         yield
 
 
-def _act(cluster: TestCluster, member_id: str, key: str) -> asyncio.Task[None] | None:
+async def _act(cluster: TestCluster, member_id: str, key: str) -> None:
     """Act on the number of a member, which was pressed after `key`."""
     member = cluster.members[member_id]
     if not member.runs:
         out(f"starting {member_id}")
-        return asyncio.create_task(cluster.start(member_id))
-    if key == "w":
+        await cluster.start(member_id)
+    elif key == "w":
         out(f"killing a worker of {member_id}")
-        return asyncio.create_task(_or_say_why(cluster.kill_worker(member_id)))
-    if key == "m":
+        await cluster.kill_worker(member_id)
+    elif key == "m":
         out(f"killing the member process of {member_id}")
-        return asyncio.create_task(_or_say_why(cluster.kill_member_process(member_id)))
-    if key != "p":
+        await cluster.kill_member_process(member_id)
+    elif key != "p":
         out(f"killing {member_id}")
-        return asyncio.create_task(cluster.kill(member_id))
-    if member.paused:
+        await cluster.kill(member_id)
+    elif member.paused:
         out(f"{member_id} goes on")
         cluster.resume(member_id)
-        return None
-    try:
-        cluster.pause(member_id)
-    except RuntimeError as error:
-        out(str(error))
     else:
+        cluster.pause(member_id)
         out(f"pausing {member_id}")
-    return None
-
-
-async def _or_say_why(action: Awaitable[None]) -> None:
-    try:
-        await action
-    except RuntimeError as error:
-        out(str(error))

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.processes.program import Program
+from harness.servers.certificates import make_authority
 from rafthttp.version import VERSION
 
 ROOT = Path(__file__).parents[1]
@@ -37,12 +38,14 @@ def test_members_report_the_version_of_the_package() -> None:
 @pytest.mark.varying
 @pytest.mark.parametrize(
     ("use", "unused"),
-    [("", {"cryptography"}), ("TLSFiles()", set())],
+    [("", {"cryptography"}), ("TLSFiles(ca={ca!r})", set())],
     ids=["without TLS", "with TLS"],
 )
 def test_an_application_imports_exactly_the_packages_that_are_always_installed(
-    use: str, unused: set[str]
+    use: str, unused: set[str], tmp_path: Path
 ) -> None:
+    (tmp_path / "ca.pem").write_bytes(make_authority().pem)
+    use = use.format(ca=str(tmp_path / "ca.pem"))
     done = run(
         "import sys; before = set(sys.modules)\n"
         "from rafthttp import Node, StateMachine\n"

@@ -117,8 +117,8 @@ def test_a_web_server_with_the_settings_for_its_own_user_reads_locally(tmp_path)
     (tmp_path / "reader.py").write_text(LOCAL_READER)
     places = {
         "/etc/": f"{tmp_path}/etc/",
-        "/opt/rafthttp": sys.prefix,
         "/run/": f"{tmp_path}/runtime/",
+        "/opt/rafthttp": sys.prefix,  # after /run/, which this path may contain
         "%t/": f"{tmp_path}/runtime/",
         "systemctl": "true",
     }

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from harness.servers.typed_nodes import TypedNodes
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, StateMachine
 from rafthttp.member.copies.guard import CopyGuard
 
@@ -15,9 +15,16 @@ _POLL_SECONDS = 0.05
 
 async def deploy(nodes: TypedNodes[Any], machine: type[StateMachine], *numbers: int) -> None:
     """Restart some nodes, by default all, one by one with another class."""
+    # A follower's call returns before its own copy has the command, which only old code can apply.
+    applied_index = max(node.raft.applied_index for node in nodes.running.values())
     for number in numbers or list(nodes.running):
+        await _until_applied(nodes.running[number], applied_index)
         await nodes.stop(number)
         await nodes.start(number, machine)
+
+
+async def _until_applied(node: Node[Any], index: int) -> None:
+    await until(lambda: node.raft.applied_index >= index)
 
 
 def guard_of(node: Node[Any]) -> CopyGuard:

@@ -45,6 +45,14 @@ def test_seeds_keep_every_property(seeds: range) -> None:
     assert KINDS - report.seen.keys() == set()
 
 
+@pytest.mark.slow
+def test_a_needed_voter_that_no_leader_has_reached_votes_after_the_advised_readmission() -> None:
+    """The leader adds d, which is down, and removes a. Then only d can elect the next leader."""
+    faults = Faults(crash_rate=4.5, membership_rate=6.1, compact_to_tip=True)
+    report = simulate_core(20827002081, faults, events=234, servers=4, clients=1)
+    assert report.seen["new voter readmitted"] == 1
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("batch", range(20))
 def test_many_seeds_keep_every_property(batch: int) -> None:

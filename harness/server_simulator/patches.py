@@ -23,6 +23,7 @@ from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits
 from harness.server_simulator.network import VirtualTransport
+from rafthttp.host.place.default_dir import DefaultDir
 from rafthttp.http.descriptors import accepting, listening_socket
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
@@ -74,6 +75,7 @@ def deterministic(
        where a repair keeps its backup.
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
     9. The socket option that drops unsent bytes.
+    10. The search for other members on the real host, which would find those of parallel runs.
     """
     failed_runs.begin(call)
     state = random.getstate()
@@ -102,6 +104,7 @@ def deterministic(
         patch(
             mock.patch.object(socket_stream, "drop_unsent_at_close", VirtualTransport.drop_unsent)
         )
+        patch(mock.patch.object(DefaultDir, "is_member_of_test", True))
         patch(mock.patch.object(membership, "EMPTY_SECONDS", 0.3))
         patch(mock.patch.object(find_cluster, "PAUSE_SECONDS", 0.025))
         patch(mock.patch.object(find_cluster, "ANSWER_SECONDS", 0.2))

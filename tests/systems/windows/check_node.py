@@ -81,7 +81,7 @@ def test_a_second_worker_is_refused(laptop):
     port = free_address().partition(":")[2]
     server = laptop.start("-m", "uvicorn", "shop:app", "--port", port, "--workers", "2")
     # Wine does not deliver the Ctrl-Break with which uvicorn would then stop the first worker.
-    server.wait_for("use rafthttp.Client in all other processes")
+    server.wait_for("use `Client(node)` in all other processes")
 
 
 def test_only_a_selector_loop_limits_the_number_of_clients():

@@ -338,7 +338,7 @@ async def test_a_right_replay_does_not_yield_to_a_canary(tmp_path, monkeypatch):
             await nodes.start(number, release())
         await nodes.running[0].read()
         if canary.leader.id == canary.id:
-            await canary.leadership_transfer(nodes.running[0].id)
+            await nodes.let_lead(0)
         await call(nodes.running[0], "order", "large", 20)
         await until_withheld(canary)
         for number in (0, 1):

@@ -27,7 +27,8 @@ NAMESPACES: Final[dict[str, Callable[[random.Random], int]]] = {
 }
 """The function that draws the size of a value, for each namespace."""
 
-_QUEUES: Final = tuple(f"task/queue-{number}" for number in range(4))
+# Their oldest dead letters are dropped. Those of a `@node.task` stay, and would stop the turnover.
+_QUEUES: Final = tuple(f"celery/queue-{number}" for number in range(4))
 _BODY: Final = bytes(100_000)
 _MONTH_SECONDS: Final = 30 * 86_400
 _BATCHES: Final = 16

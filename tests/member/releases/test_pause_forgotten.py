@@ -25,7 +25,7 @@ from rafthttp import (
 )
 from rafthttp.member.copies import guard
 from rafthttp.member.copies.reports import ReportRequest
-from rafthttp.member.monitoring import own_report
+from rafthttp.member.monitoring import own_report, poll
 from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError
 from rafthttp.state.builtin.versions import Versions
 
@@ -245,7 +245,8 @@ async def test_a_new_worker_of_an_old_member_boots_and_gets_the_state_in_the_pau
             await worker.call(EuroShop.total)
 
 
-async def test_the_read_of_a_new_worker_and_the_status_name_its_release():
+async def test_the_read_of_a_new_worker_and_the_status_name_its_release(monkeypatch):
+    monkeypatch.setattr(poll, "_SHARED_SECONDS", -1)  # each overview is a new one
     async with LinkedHost() as host:
         node = await host.start(Node(CentShop))
         await node.call(CentShop.add, 450)

@@ -13,7 +13,6 @@ called. A quick run has two turnovers, and only one member.
 from __future__ import annotations
 
 import random
-import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
@@ -26,7 +25,7 @@ from redis import Redis
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers.aged_loads import LIMIT_BYTES, LOADS, SMALL_SESSIONS, Access, select_most_recent
-from bench.peers.base import MissingPeerError
+from bench.peers.seats import redis_program
 from bench.peers.standalone_members import SITES, Member, run_members
 from harness.like_redis.redis_server import run_redis
 from rafthttp import Client
@@ -102,16 +101,19 @@ def _open_redis(redis: Redis, accesses: Sequence[Access]) -> _Subject:
     return _Subject(redis.mget, write, redis.dbsize)
 
 
-def _run_loads(member: Member, periods: int, stack: ExitStack) -> dict[str, list[_Subject]]:
-    """Return the caches of each load after its end, in the order of `_HEADS`."""
+def _run_loads(
+    member: Member, program: str, periods: int, stack: ExitStack
+) -> dict[str, list[_Subject]]:
+    """Return the caches of each load after its end, in the order of `_HEADS`.
+
+    `program` is that of Redis.
+    """
     url = f"rafthttp://{member.address}"
     client = stack.enter_context(closing(Client(url, key_file=member.key_file)))
     loads = {name: list(draw(random.Random(1), periods)) for name, draw in LOADS.items()}
     subjects: dict[str, list[_Subject]] = {}
     for number, (name, load) in enumerate(loads.items()):
-        port = stack.enter_context(
-            run_redis("redis-server", member.data_dir.parent, _REDIS_OPTIONS)
-        )
+        port = stack.enter_context(run_redis(program, member.data_dir.parent, _REDIS_OPTIONS))
         kind = "sessions" if name == SMALL_SESSIONS else "values"
         subjects[name] = [
             _open_namespace(client, member, f"local-{kind}-{number}", is_local=True),
@@ -132,15 +134,14 @@ def _run_loads(member: Member, periods: int, stack: ExitStack) -> dict[str, list
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Run all loads side by side, on one member and then on three."""
-    if shutil.which("redis-server") is None:
-        raise MissingPeerError("Redis is not installed")
+    program = redis_program(needs_waitaof=False)
     periods = 3 if quick else 11
     lines: list[Line] = []
     table: list[Sequence[str]] = [_HEADS]
     for count in [1] if quick else SITES:
         with run_members(count, directory) as members, ExitStack() as stack:
             began = time.monotonic()
-            subjects = _run_loads(members[-1], periods, stack)
+            subjects = _run_loads(members[-1], program, periods, stack)
             seconds = (time.monotonic() - began) / periods
             lines.append(Line(f"{SITES[count]}: a turnover", f"{seconds:.1f} s"))
             table_hits = members[-1].read_metrics()["raft_cache_table_hits_total"]

@@ -8,7 +8,6 @@ for SHA-256, the callers run once without and once with them. A quick run has th
 
 from __future__ import annotations
 
-import shutil
 import statistics
 import time
 from collections.abc import Sequence
@@ -18,7 +17,8 @@ from typing import Final
 
 from bench import sha
 from bench.figures.figure import Figure, Line, main, spread
-from bench.peers.base import FailedSampleError, LineProcess, MissingPeerError, wait_until
+from bench.peers.base import FailedSampleError, LineProcess, wait_until
+from bench.peers.seats import redis_program
 from bench.peers.standalone_members import TODAY, Member, run_members
 from bench.peers.timed_callers import run_caller
 from harness.like_redis.redis_server import run_redis
@@ -66,13 +66,12 @@ def _measure_ratios(
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure each size with each variant of SHA-256."""
-    if shutil.which("redis-server") is None:
-        raise MissingPeerError("Redis is not installed")
+    program = redis_program(needs_waitaof=False)
     lines = [Line("SHA-256", sha.describe_processor())]
     table: list[Sequence[str]] = [("local reads of hot pages", "rate, as a multiple of Redis")]
     with ExitStack() as stack:
         (member,) = stack.enter_context(run_members(1, directory))
-        port = stack.enter_context(run_redis("redis-server", member.data_dir.parent))
+        port = stack.enter_context(run_redis(program, member.data_dir.parent))
         redis = stack.enter_context(run_caller(TODAY, member, f"redis://127.0.0.1:{port}"))
         for variant, are_hidden in sha.variants().items():
             with sha.instructions(are_hidden=are_hidden), run_caller(TODAY, member) as ours:

@@ -1,5 +1,7 @@
 """Which Redis the benchmark compares with."""
 
+from pathlib import Path
+
 import pytest
 
 from bench import compare
@@ -35,6 +37,17 @@ def test_the_newest_program_is_taken(install):
 
 
 @pytest.mark.slow
+def test_the_redis_that_the_benchmark_has_installed_is_found_outside_the_path(install, monkeypatch):
+    own = install("own-redis", "8.2.0")
+    monkeypatch.setattr(seats, "OWN_REDIS", own)
+    assert seats.redis_program(needs_waitaof=True) == own
+
+
+def test_no_other_module_chooses_a_redis_of_its_own():
+    files = Path(compare.__file__).parent.rglob("*.py")
+    assert [file.name for file in files if '"redis-server"' in file.read_text()] == ["seats.py"]
+
+
 def test_redis_flushes_each_write_unless_the_title_says_that_it_has_no_persistence(
     install, tmp_path, monkeypatch
 ):

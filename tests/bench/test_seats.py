@@ -36,7 +36,6 @@ def test_the_newest_program_is_taken(install):
     assert seats.redis_program(needs_waitaof=True) == newest
 
 
-@pytest.mark.slow
 def test_the_redis_that_the_benchmark_has_installed_is_found_outside_the_path(install, monkeypatch):
     own = install("own-redis", "8.2.0")
     monkeypatch.setattr(seats, "OWN_REDIS", own)
@@ -48,6 +47,7 @@ def test_no_other_module_chooses_a_redis_of_its_own():
     assert [file.name for file in files if '"redis-server"' in file.read_text()] == ["seats.py"]
 
 
+@pytest.mark.slow
 def test_redis_flushes_each_write_unless_the_title_says_that_it_has_no_persistence(
     install, tmp_path, monkeypatch
 ):

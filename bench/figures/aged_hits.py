@@ -102,18 +102,15 @@ def _open_redis(redis: Redis, accesses: Sequence[Access]) -> _Subject:
 
 
 def _run_loads(
-    member: Member, program: str, periods: int, stack: ExitStack
+    member: Member, redis_server: str, periods: int, stack: ExitStack
 ) -> dict[str, list[_Subject]]:
-    """Return the caches of each load after its end, in the order of `_HEADS`.
-
-    `program` is that of Redis.
-    """
+    """Return the caches of each load after its end, in the order of `_HEADS`."""
     url = f"rafthttp://{member.address}"
     client = stack.enter_context(closing(Client(url, key_file=member.key_file)))
     loads = {name: list(draw(random.Random(1), periods)) for name, draw in LOADS.items()}
     subjects: dict[str, list[_Subject]] = {}
     for number, (name, load) in enumerate(loads.items()):
-        port = stack.enter_context(run_redis(program, member.data_dir.parent, _REDIS_OPTIONS))
+        port = stack.enter_context(run_redis(redis_server, member.data_dir.parent, _REDIS_OPTIONS))
         kind = "sessions" if name == SMALL_SESSIONS else "values"
         subjects[name] = [
             _open_namespace(client, member, f"local-{kind}-{number}", is_local=True),
@@ -134,14 +131,14 @@ def _run_loads(
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Run all loads side by side, on one member and then on three."""
-    program = redis_program(needs_waitaof=False)
+    redis_server = redis_program(needs_waitaof=False)
     periods = 3 if quick else 11
     lines: list[Line] = []
     table: list[Sequence[str]] = [_HEADS]
     for count in [1] if quick else SITES:
         with run_members(count, directory) as members, ExitStack() as stack:
             began = time.monotonic()
-            subjects = _run_loads(members[-1], program, periods, stack)
+            subjects = _run_loads(members[-1], redis_server, periods, stack)
             seconds = (time.monotonic() - began) / periods
             lines.append(Line(f"{SITES[count]}: a turnover", f"{seconds:.1f} s"))
             table_hits = members[-1].read_metrics()["raft_cache_table_hits_total"]

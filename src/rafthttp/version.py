@@ -5,7 +5,7 @@ Unlike the package's metadata, it names the code that runs, also after an upgrad
 
 from typing import Final
 
-VERSION: Final = "0.13.0"
+VERSION: Final = "0.14.0"
 
 USER_AGENT: Final = f"raft-http/{VERSION}"
 """Tells a member the release of each client, administrator and other member."""

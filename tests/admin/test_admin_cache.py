@@ -136,7 +136,6 @@ async def test_reads_of_names_without_keys_do_not_keep_a_namespace_from_being_co
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_member_counts_each_read_of_a_worker_once(monkeypatch):
     monkeypatch.setattr(worker_parts, "_REPORT_SECONDS", 0.05)
     async with WorkerNode(Empty) as node:
@@ -158,7 +157,6 @@ async def test_a_new_node_warns_of_evictions_before_its_first_look(monkeypatch, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restart_does_not_warn_of_the_evictions_in_the_log(tmp_path, caplog):
     async with Node(Empty, data_dir=tmp_path) as node:
         await overfill(node, "old")

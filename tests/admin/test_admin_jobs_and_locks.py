@@ -67,7 +67,6 @@ async def test_a_node_without_jobs_and_waiters_shows_no_tables_for_them(machine)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_names_and_errors_stay_text_and_need_the_token(monkeypatch):
     job = JobStatus(ODD, "every 60 s", None, 60.0, "n2", "failed", f"secret {ODD}", 3, 120.0)
     twin = JobStatus(ESCAPED, "always", "n1", 60.0, "n1", "running", is_overdue=True)

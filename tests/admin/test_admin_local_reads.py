@@ -33,7 +33,6 @@ async def read_until_shown(reader, asked, member, condition):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_nothing_is_shown_until_the_first_local_read(tmp_path):
     async with Node(Empty, id="n1", data_dir=tmp_path) as node:
         await node.cache.get("k")

@@ -86,7 +86,6 @@ def run_modelled_task(operations, member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_modelled_task_makes_the_calls_of_a_real_one(member, operations):
     real = run_real_task(operations)
     modelled = run_modelled_task(operations, member)

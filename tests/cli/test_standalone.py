@@ -26,7 +26,6 @@ def test_a_missing_option_is_named(arguments, advice):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @settings(max_examples=20)
 @given(st.ip_addresses(v=4), st.integers(1, 65535))
 def test_the_printed_directory_depends_only_on_the_port(host, port):

@@ -41,7 +41,6 @@ def sender_with(key_file, request):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_wrong_key_ends_a_command_a_query_and_a_lock_at_once(key_file):
     listener = loopback_listener()
     node = Node(Tally, address=address_of(listener))
@@ -92,7 +91,6 @@ async def test_a_lock_is_released_once_the_key_is_accepted_again(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_wrong_key_is_named_if_the_member_of_this_host_is_down(tmp_path):
     listener, path = loopback_listener(), tmp_path / "secret"
     write_secret(path, new_secret())
@@ -153,7 +151,6 @@ async def test_a_slow_query_goes_to_one_more_member_which_gets_all_the_time(key_
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("has_stream", [True, False], ids=["stream", "request"])
 async def test_a_query_without_an_answer_is_known_as_such_on_real_connections(has_stream):
     listener, front = loopback_listener(), loopback_listener()

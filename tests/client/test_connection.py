@@ -135,7 +135,6 @@ def test_an_idle_websocket_answers_pings_and_ends_with_a_close_frame():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_child_cannot_use_the_connection(ends, monkeypatch):
     connection, theirs = ends

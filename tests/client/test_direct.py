@@ -49,7 +49,6 @@ async def behind_relay(kind, *, has_second=False, timeout=60):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, monkeypatch):
     monkeypatch.setattr(streams, "CONNECTIONS_MAX", 3)
     async with behind_relay(kind) as (node, _, caller):
@@ -61,7 +60,6 @@ async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
     async with behind_relay(kind, has_second=True) as (node, relay, caller):
         relay.lose(1)
@@ -70,7 +68,6 @@ async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_silent_member_is_left_after_one_attempt(kind):
     async with behind_relay(kind, has_second=True) as (node, relay, caller):
         caller.client.internals.get_background().sender.first_attempt_seconds = 0.2
@@ -128,7 +125,6 @@ async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
     async with behind_relay(kind) as (node, relay, caller):
         own = caller.client.internals.get_background().sender
@@ -141,7 +137,6 @@ async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(kind, monkeypatch):
     monkeypatch.setattr(pool, "_SWEEP_SECONDS", 600)
     listener = loopback_listener()
@@ -158,7 +153,6 @@ async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(ki
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_close_ends_a_call_on_a_stream(kind, monkeypatch):
     monkeypatch.setattr(sender, "_ATTEMPT_SECONDS", 600)
     async with behind_relay(kind, timeout=1200) as (_, relay, caller):

@@ -179,7 +179,6 @@ def test_the_first_answer_decides_and_no_earlier_connection_to_a_stranger_stays(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_call_that_is_under_way_during_the_change_gets_a_new_session(monkeypatch):
     async with two_clusters() as (_, direct, listed), connect_to(listed) as client:
         await client.call(Tally.add)

@@ -85,7 +85,6 @@ async def examine(port, files=None, headers=None):
         await sender.close()
 
 
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("of_member", "of_client", "cause"),
     [
@@ -129,7 +128,6 @@ async def test_missing_and_failing_headers_are_named():
         assert "headers= failed" in (await examine(port, headers=read_token)).mismatch
 
 
-@pytest.mark.varying
 @pytest.mark.parametrize("name", ["plain", "right"])
 async def test_a_member_that_is_down_is_no_mismatch(tls, name):
     files = tls[name]

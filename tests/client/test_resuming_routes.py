@@ -20,7 +20,7 @@ from rafthttp.member.operations.client_format import Resume
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.raft.errors import LeadershipLostError
 
-pytestmark = [pytest.mark.slow, pytest.mark.varying]
+pytestmark = pytest.mark.slow
 
 MARK = b"the held write"
 PLACE_BYTES = 1 << 20

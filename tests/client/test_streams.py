@@ -52,7 +52,6 @@ async def behind_proxy(change=lambda head: head):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
 @pytest.mark.parametrize(
     ("name", "kind"),
@@ -91,7 +90,6 @@ async def test_calls_of_any_size_go_over_a_stream(name, kind, has_tls, files):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_arguments_and_results_that_are_too_large_are_named(monkeypatch):
     monkeypatch.setattr(answers, "ANSWER_SIZE_BYTES_MAX", 1000)
     async with (
@@ -122,7 +120,6 @@ async def test_a_script_with_one_command_opens_no_stream():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_proxy_that_passes_only_websocket_carries_streams():
     async with (
         behind_proxy(lambda head: head.replace(b"Upgrade: raft\r\n", b"")) as (_, address, _),
@@ -133,7 +130,6 @@ async def test_a_proxy_that_passes_only_websocket_carries_streams():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(caplog):
     async with (
         behind_proxy(lambda head: head.replace(b"Upgrade:", b"Other:")) as (_, address, upgrades),
@@ -149,7 +145,6 @@ async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(capl
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_stream_that_is_in_use_is_replaced_at_its_age(monkeypatch):
     monkeypatch.setattr(streams, "_AGE_SECONDS_MAX", 0.05)
     async with (
@@ -163,7 +158,6 @@ async def test_a_stream_that_is_in_use_is_replaced_at_its_age(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_stream_is_replaced_with_new_headers_and_closed_when_idle(monkeypatch):
     async def headers():
         return {"Token": str(len(upgrades))}
@@ -182,7 +176,6 @@ async def test_a_stream_is_replaced_with_new_headers_and_closed_when_idle(monkey
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_call_that_a_stream_refuses_is_a_signed_request_to_the_same_member():
     async with behind_proxy() as (node, address, _), calling(AsyncClient([address])) as caller:
         await caller.call(Tally.add)
@@ -193,7 +186,6 @@ async def test_a_call_that_a_stream_refuses_is_a_signed_request_to_the_same_memb
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_dial_function_of_a_node_opens_every_connection():
     async def dial(_, timeout):
         return await dial_tcp()(address, timeout)

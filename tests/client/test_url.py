@@ -14,7 +14,6 @@ from rafthttp.http.security.secret_files import new_secret, read_secrets, write_
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_all_take_a_url_with_a_path():
     listener = loopback_listener()
     node = Node(address=address_of(listener), path="/shop/raft")

@@ -22,7 +22,6 @@ def raw(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_values_counters_and_timeouts_follow_cachelib(raw):
     cache, sessions = Cache("secret", 50), Cache("secret", namespace="sessions")
     assert cache.set("a", {"b": True}, 0)
@@ -115,7 +114,6 @@ def test_a_call_with_many_keys_is_one_request(raw, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("namespace", "left"), [("cachelib", None), ("sessions", "old")])
 def test_a_value_that_is_too_large_leaves_no_outdated_one_but_a_session(raw, namespace, left):
     cache = Cache("secret", namespace=namespace, size_max=10_000, key_prefix="p")
@@ -144,7 +142,6 @@ class Subclass(Cache):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("kind", [Cache, Subclass])
 @pytest.mark.parametrize(("namespace", "left"), [("cachelib", None), ("sessions", "old")])
 def test_set_many_stops_at_a_value_that_is_too_large(raw, kind, namespace, left):
@@ -178,7 +175,6 @@ def test_the_default_timeout_may_be_a_timedelta_with_every_cachelib():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_exactly_the_key_and_its_fallbacks_are_accepted(raw):
     secrets = ["a", "b", "ab", "ä"]
     for secret in secrets:
@@ -193,7 +189,6 @@ def test_exactly_the_key_and_its_fallbacks_are_accepted(raw):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_fallbacks_of_flask_apply_to_a_cache_with_the_key_of_the_application(raw):
     Cache("old").set("session", "ada")
     raw.set("unsigned", Signer(lambda: b"").encode("cachelib", "unsigned", "eve"))

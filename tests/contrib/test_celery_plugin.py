@@ -9,7 +9,6 @@ from harness.waiting import TIMEOUT_SECONDS
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_command_finds_the_transport_and_other_brokers_load_no_adapter():
     program = """
 import sys

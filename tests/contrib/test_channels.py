@@ -98,7 +98,6 @@ async def cancel(task):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
     async with layers() as (node, one, other):
         await one.group_send("nobody", message(0))  # opens the session
@@ -112,7 +111,6 @@ async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_joining_and_leaving_do_not_overtake_a_message():
     async with layers() as (_, layer, _):
         channel = await layer.new_channel()
@@ -126,7 +124,6 @@ async def test_joining_and_leaving_do_not_overtake_a_message():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_another_process_adds_reaches_and_discards_a_channel_but_cannot_read_it():
     async with layers() as (_, owner, other):
         channel = await owner.new_channel()
@@ -141,7 +138,6 @@ async def test_another_process_adds_reaches_and_discards_a_channel_but_cannot_re
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("plain", [None, "jobs"])
 async def test_a_full_channel_refuses_a_send_and_drops_that_of_a_group(plain, caplog):
     async with layers(capacity=9, channel_capacity={"tiny*": 2, re.compile("j"): 2}) as (_, one, _):
@@ -157,7 +153,6 @@ async def test_a_full_channel_refuses_a_send_and_drops_that_of_a_group(plain, ca
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_only_a_burst_may_exceed_the_capacity_of_a_reader_that_kept_up(later, caplog):
     async with layers(capacity=2) as (_, layer, _):
         first = asyncio.create_task(layer.receive(channel := await joined(layer)))
@@ -172,7 +167,6 @@ async def test_only_a_burst_may_exceed_the_capacity_of_a_reader_that_kept_up(lat
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_messages_and_memberships_expire_with_a_warning(later, caplog):
     async with layers(expiry=5, group_expiry=8) as (_, layer, _):
         channel, renewed = await joined(layer), await joined(layer)
@@ -190,7 +184,6 @@ async def test_messages_and_memberships_expire_with_a_warning(later, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_closed_sockets_leave_nothing_behind(later, caplog):
     async with layers() as (_, layer, _):
         tidy, careless, alive = [await joined(layer) for _ in range(3)]
@@ -234,7 +227,6 @@ async def test_a_gap_and_a_foreign_broadcast_are_logged_and_the_layer_goes_on(ca
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("plain", [None, "jobs"])
 async def test_a_receive_that_is_cancelled_at_any_moment_loses_nothing(plain):
     async with layers() as (_, layer, other):
@@ -250,7 +242,6 @@ async def test_a_receive_that_is_cancelled_at_any_moment_loses_nothing(plain):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_message_that_a_cancelled_receive_has_removed_waits_for_the_next(monkeypatch):
     async def flush_and_stall(consumer):
         await flush(consumer)
@@ -270,7 +261,6 @@ async def test_a_message_that_a_cancelled_receive_has_removed_waits_for_the_next
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_each_message_of_a_plain_channel_reaches_one_of_its_workers():
     async def application(scope, receive, send):
         while True:
@@ -295,7 +285,6 @@ async def test_each_message_of_a_plain_channel_reaches_one_of_its_workers():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_plain_names_share_a_consumer_and_their_messages_and_memberships_expire():
     async with layers() as (node, layer, _):
         brief = Layer(node.address, expiry=0.01, group_expiry=0.01)
@@ -309,7 +298,6 @@ async def test_plain_names_share_a_consumer_and_their_messages_and_memberships_e
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_flush_empties_all_processes_and_spares_other_prefixes():
     async with layers() as (node, one, other):
         apart = Layer(node.address, prefix="asgi2")
@@ -325,7 +313,6 @@ async def test_flush_empties_all_processes_and_spares_other_prefixes():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_messages_keep_their_values_up_to_a_megabyte_of_json():
     async with layers() as (_, layer, _):
         sent = {"type": "é", "all": [b"\0", -(2**63), None, True, {"html": mark_safe("<b>")}]}
@@ -385,7 +372,6 @@ def test_a_bad_setting_is_named(config, text):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_call():
     layer = Layer(prefix="blocking")
     for channel in (async_to_sync(layer.new_channel)(), "jobs"):
@@ -397,7 +383,6 @@ def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_c
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, monkeypatch):
     async with layers(capacity=2) as (_, layer, other):
         witness = await joined(layer, "witnesses")
@@ -498,7 +483,6 @@ async def test_two_thousand_sockets_join_at_once_without_an_entry():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_full_socket_drops_a_message_of_its_busiest_group():
     async with layers(capacity=3) as (_, layer, _):
         await layer.group_add("quiet", channel := await joined(layer, "busy"))
@@ -508,7 +492,6 @@ async def test_a_full_socket_drops_a_message_of_its_busiest_group():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
     monkeypatch.setattr(readers, "BATCH_MAX", 3)
     monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)
@@ -563,7 +546,6 @@ def read_and_leave_the_loop():
 
 
 @pytest.mark.wide
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "call",
     [

@@ -66,7 +66,6 @@ def test_equal_arguments_share_their_clients():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_node_is_found_also_after_a_call_without_one(no_test):
     cache = cluster_for(None).blocking.namespace("pages")
     with pytest.raises(ConfigError, match=r"Node\(\).*RAFTHTTP_MEMBERS"):
@@ -134,7 +133,6 @@ def test_a_test_runs_the_node_in_memory_and_says_so_once(tmp_path, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("is_member_host", [False, True])
 def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_host):
     if is_member_host:
@@ -176,7 +174,6 @@ async def test_a_server_without_a_socket_is_no_test(no_test, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
     expect_blocked_loop()
     caches = cluster_for(None)
@@ -189,7 +186,6 @@ async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_under_a_test_client_a_call_may_block_the_loop():
     node, cache = at_top(), cluster_for(None).blocking
     app = node.mount(nothing)

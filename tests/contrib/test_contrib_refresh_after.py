@@ -55,7 +55,6 @@ def check_visits(writes, visit):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_django_writes_only_a_changed_session(writes, monkeypatch):
     cache = django.Cache("", {"OPTIONS": {"REFRESH_AFTER": 60}})
     monkeypatch.setattr(engine, "caches", {"default": cache})
@@ -101,7 +100,6 @@ def test_flask_session_writes_only_a_changed_session(writes):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_each_form_of_set_is_left_out_and_returns_the_usual_result(writes):
     of_django = django.Cache("rafthttp://?refresh_after=60", {"OPTIONS": {"STALE": True}})
     of_flask = cachelib.Cache("secret", members="rafthttp://?refresh_after=1m")
@@ -129,7 +127,6 @@ def test_blocking_and_async_calls_know_the_same_pending_writes():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_without_local_reads_every_set_writes(writes):
     options = {"local_reads": False, "refresh_after": timedelta(minutes=1)}
     of_django = django.Cache("", {"OPTIONS": options})

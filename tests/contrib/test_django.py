@@ -201,7 +201,6 @@ async def test_timeouts_become_the_ttl_of_the_key():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_concurrent_calls_are_atomic_and_use_no_thread(monkeypatch):
     async with lone_node() as node:
         cache = cache_of(node)
@@ -214,7 +213,6 @@ async def test_concurrent_calls_are_atomic_and_use_no_thread(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_value_whose_pickle_needs_the_database_works_in_the_async_forms():
     async with lone_node() as node:
         cache = cache_of(node)
@@ -226,7 +224,6 @@ async def test_a_value_whose_pickle_needs_the_database_works_in_the_async_forms(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
     settings.RATELIMIT_CACHE_PREFIX = "limit/"
     kept = dict.fromkeys([SESSION, DB_SESSION, "throttle_anon_1", "limit/1", "mine"], 1)
@@ -244,7 +241,6 @@ async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_clear_spares_other_prefixes_namespaces_and_programs():
     data = dict.fromkeys([SESSION, PAGE, "rl:1", "mine"], 1)
     async with lone_node() as node:
@@ -265,7 +261,6 @@ async def test_clear_spares_other_prefixes_namespaces_and_programs():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
     async with lone_node() as node:
         cache, requests = cache_of(node, OPTIONS={"stale": True}), []
@@ -283,7 +278,6 @@ async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch):
     monkeypatch.setattr("rafthttp.features.cache.arguments.KEYS_MAX", 8)
     monkeypatch.setattr("rafthttp.contrib.plans.KEYS_MAX", 8)
@@ -299,7 +293,6 @@ async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("value", "size_max"), [(TOO_LARGE, None), (bytes(9000), 8000)], ids=[0, 1]
 )
@@ -322,7 +315,6 @@ async def test_a_value_that_is_too_large_is_not_cached_but_a_session_fails(value
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
     async with lone_node() as node:
         cache = cache_of(node)
@@ -339,7 +331,6 @@ async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_untrusted_value_is_missing_but_only_get_or_set_replaces_it(caplog):
     async with lone_node() as node:
         cache, raw = cache_of(node), node.cache.namespace("django/other")
@@ -364,7 +355,6 @@ async def test_an_untrusted_value_is_missing_but_only_get_or_set_replaces_it(cap
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
     def refuse_reads(request):
         if is_down and isinstance(request.operation, Get):
@@ -465,7 +455,6 @@ def test_a_location_that_is_left_from_redis_is_named(location):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
     def check(cache, other):
         cache.set_many({"a:1": 1, "a:2": "two", PAGE: 3}, 60)
@@ -486,7 +475,6 @@ async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_calls_of_django_redis_have_async_forms_and_reach_another_prefix():
     async with lone_node() as node:
         cache, old = cache_of(node), cache_of(node, KEY_PREFIX="old")

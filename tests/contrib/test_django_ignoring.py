@@ -190,7 +190,6 @@ def test_a_number_does_not_switch_the_option():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_member_in_this_process_counts_the_ignored_errors():
     cache = cache_with()
     async with Node() as node:

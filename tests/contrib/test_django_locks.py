@@ -26,7 +26,6 @@ def cache():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_lock_excludes_others_until_its_release_also_after_clear(cache):
     other = cache.lock("import", blocking_timeout=0.01)
     with cache.lock("import") as lock:

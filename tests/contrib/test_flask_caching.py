@@ -24,7 +24,6 @@ def create_cache(**settings):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_type_alone_is_enough_to_memoize(client):
     cache = create_cache()
     computed = []

@@ -79,7 +79,6 @@ def space_of(node: Node[Any], name: str = "limits") -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("scheme", SCHEMES)
 async def test_each_strategy_admits_its_limit_and_reports_what_is_left(scheme: str) -> None:
     async with lone_node() as node:
@@ -107,7 +106,6 @@ async def test_each_strategy_admits_its_limit_and_reports_what_is_left(scheme: s
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_strategies_count_apart_and_both_storages_count_together() -> None:
     async with lone_node() as node:
         storages = [storage_at(scheme, node.address) for scheme in SCHEMES]
@@ -126,7 +124,6 @@ async def test_strategies_count_apart_and_both_storages_count_together() -> None
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_any_key_limit_and_period_of_limits_works() -> None:
     keys = ["", "ü", "a\0", "\ud800", "\ud801", "x" * 100_000, "x" * 100_000 + "y", "ü" * 1000]
     async with lone_node() as node:
@@ -145,7 +142,6 @@ async def test_any_key_limit_and_period_of_limits_works() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("scheme", SCHEMES)
 async def test_times_are_by_this_hosts_clock(scheme: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adapter, "time", SimpleNamespace(time=lambda: 5000.0))

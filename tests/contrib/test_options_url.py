@@ -45,7 +45,6 @@ def _project():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @hypothesis_settings(max_examples=25)
 @given(
     st.lists(st.sampled_from(["a:1", "10.0.0.1:8101", "[::1]:2"]), unique=True),
@@ -118,7 +117,6 @@ def test_all_adapters_share_the_clients_of_one_url():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_applications_are_kept_apart_also_in_the_role_test(monkeypatch, own_adapters):
     monkeypatch.setenv("RAFTHTTP_ROLE", "test")
     urls = [URL, f"{URL}/1", f"{URL}/2"]

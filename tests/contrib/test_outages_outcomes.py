@@ -66,7 +66,6 @@ def test_a_wsgi_application_answers_unknown():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_asgi_application_answers_unknown(monkeypatch):
     node = Node()
     monkeypatch.setattr(clients, "find_members", lambda *_: node)

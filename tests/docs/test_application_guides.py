@@ -26,7 +26,6 @@ def rows(page, table):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_booking_gets_one_row_although_its_task_runs_twice(tmp_path, monkeypatch):
     theatre = await open_theatre(tmp_path, monkeypatch)
     async with theatre.node as node:
@@ -59,7 +58,6 @@ async def test_a_row_of_the_outbox_frees_its_seat_once(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
     class Shop(StateMachine):
         orders: list[str]

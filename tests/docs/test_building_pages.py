@@ -22,7 +22,6 @@ WORKERS = "docs/processes/run-a-member.md"
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_model_is_validated_when_it_is_created_and_not_again():
     code = block(STATE, "BaseModel") + "    orders = (await node.read()).orders\n"
     page = await run_python(code, Node=Node, StateMachine=StateMachine, command=command)

@@ -51,7 +51,6 @@ def shown(value):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_page_has_exactly_the_variables_that_the_code_reads():
     others = (ROOT / PAGE).read_text("utf-8").partition("## Variables that other programs set")[2]
     documented = [*OF_NODES, *OF_COMMANDS, *re.findall("`([A-Z_]+)`", others)]
@@ -69,7 +68,6 @@ def test_each_variable_has_exactly_the_flags_that_read_it():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_each_default_is_that_of_the_code(tmp_path):
     node = Node(address=f"127.0.0.1:{free_ports(1)[0]}")
     async with node:

@@ -34,7 +34,6 @@ def test_the_page_of_formats_has_each_release_with_archives_and_this_version():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_no_other_page_of_the_manual_names_the_commit_of_a_release():
     patterns = [f"-e{commit[:7]}" for commit, _ in list_releases().values() if commit]
     places = ["README.md", "docs", "deploy", "examples", "src"]

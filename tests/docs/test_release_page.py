@@ -81,7 +81,6 @@ def finish(members):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_addition_can_be_used_after_the_activation(release):
     new = release(block(PAGE, "def pay")).Shop
     members = half_deployed(release().Shop, new)
@@ -93,7 +92,6 @@ def test_an_addition_can_be_used_after_the_activation(release):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_renamed_parts_keep_their_values(release):
     new = release(block(PAGE, "in place of items"), without="items").Shop
     members = half_deployed(release().Shop, new)
@@ -102,7 +100,6 @@ def test_renamed_parts_keep_their_values(release):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_renamed_command_is_the_same_command(release):
     new = release(block(PAGE, "in place of add"), without="add").Shop
     members = half_deployed(release().Shop, new)
@@ -139,7 +136,6 @@ def deploy_in_a_pause(members, new):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("recipe", "arguments", "attribute", "expected"),
     [
@@ -171,7 +167,6 @@ def test_a_pause_converts_the_stored_orders(release, recipe, arguments, attribut
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_pause_drops_the_removed_values(release):
     old = release().Shop
     new = release(block(PAGE, "Removed(dropped=True)")).Shop
@@ -185,7 +180,6 @@ def test_a_pause_drops_the_removed_values(release):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_release_without_marks_opens_only_converted_data(release):
     old = release().Shop
     clean = release(block(PAGE, "    price: Decimal\n")).Shop
@@ -305,7 +299,6 @@ class Order:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_one_recipe_converts_a_unit_a_time_zone_and_an_enum(release):
     old = release(WITH_TIME_AND_STATUS, PUT)
     new = release(block(PAGE, "def to_mills"), PUT)

@@ -43,7 +43,6 @@ def accounts(ledger, table="entries"):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_example_reads_its_own_file_after_a_link_is_moved(load, tmp_path):
     link = tmp_path / "data"
     (tmp_path / "one").mkdir()
@@ -226,7 +225,6 @@ BAD_BODIES = [
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_bad_input_is_refused_and_the_member_goes_on(load):
     async with (
         load() as example,

@@ -55,7 +55,6 @@ def started_in(module):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     of_node, of_client = {}, {}
     for path in (ROOT / "src/rafthttp").rglob("*.py"):

@@ -49,7 +49,6 @@ def counts_of(node):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("kind", [Node, WorkerNode])
 async def test_a_node_and_a_worker_write_read_and_wait_and_the_leader_works(kind):
     async with kind(Empty) as node:
@@ -98,7 +97,6 @@ async def test_an_fsm_is_refused_in_the_words_of_the_feature():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_operators_see_it_with_the_counts_of_a_worker(monkeypatch):
     monkeypatch.setattr(worker_parts, "_REPORT_SECONDS", 0.05)
     async with WorkerNode(Empty) as node:

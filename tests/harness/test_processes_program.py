@@ -40,7 +40,6 @@ def start(request, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("form", ["code", "module", "file", "safe path"])
 def test_a_fork_sees_and_returns_what_a_new_process_does(form, tmp_path):
     file = tmp_path / "describe.py"
@@ -81,7 +80,6 @@ def test_a_module_that_a_test_puts_first_takes_effect(module, tmp_path, monkeypa
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_consecutive_forks_differ_in_their_hashes_and_all_in_their_random_numbers(monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     command = [sys.executable, "-c", "import random; print(hash('a'), random.random())"]
@@ -122,7 +120,6 @@ def test_a_wait_for_output_fails_with_the_log_of_a_program_that_has_ended(start)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_only_a_server_without_forks_makes_room_for_another(monkeypatch):
     monkeypatch.setattr("harness.processes.forks._SERVERS_MAX", 0)
     waits = [sys.executable, "-c", "input()"]
@@ -136,7 +133,6 @@ def test_only_a_server_without_forks_makes_room_for_another(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_forks_end_with_a_test_run_that_is_killed():
     command = [sys.executable, "-c", "import signal; signal.pause()"]
     if not can_fork(command):

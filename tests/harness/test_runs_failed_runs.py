@@ -65,7 +65,6 @@ def run_python(folder, *arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_seed_that_passes_leaves_nothing(tmp_path):
     handler = signal.getsignal(signal.SIGALRM)
     assert main(ONE_SEED) == 0
@@ -112,7 +111,6 @@ def test_a_hang_is_saved_with_its_stack_and_the_next_seed_runs(monkeypatch, caps
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_saved_events_are_bounded(monkeypatch, capsys):
     monkeypatch.setattr(Cluster, "_heal", broken)
     monkeypatch.setattr(failed_runs, "EVENTS_MAX", 5)
@@ -124,7 +122,6 @@ def test_the_saved_events_are_bounded(monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_saved_checkout_restores_uncommitted_changes(monkeypatch, tmp_path):
     def git(*arguments):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *arguments]

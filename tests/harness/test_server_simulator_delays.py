@@ -82,7 +82,6 @@ async def test_a_long_block_of_the_event_loop_costs_leadership(what):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @in_virtual_time
 async def test_a_new_secret_delays_no_write(caplog):
     caplog.set_level("INFO", "rafthttp")

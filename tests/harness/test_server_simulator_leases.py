@@ -215,7 +215,6 @@ def test_a_host_with_rare_reads_has_no_lease_until_it_becomes_busy(run):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_only_writes_to_shared_namespaces_wait_for_a_dead_holder(run):
     async def lock(node):
         async with node.lock("lock"):

@@ -22,7 +22,6 @@ def missing(report, *cases: str) -> list[str]:
 
 
 @pytest.mark.wide
-@pytest.mark.varying
 def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
     step = MarkedStep(MARKED, "together", "stop", strike="kill leader")
     seen = run_until_seen(
@@ -32,7 +31,6 @@ def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
     report = simulate_marks(1, [MarkedStep(MARKED, "together", "crash", flaw="set order")], 1)
     assert missing(report, "went back", "trial") == []
@@ -78,7 +76,6 @@ def test_a_release_becomes_active_and_keeps_every_value(step, cases) -> None:
 
 
 @pytest.mark.wide
-@pytest.mark.varying
 def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause() -> None:
     step = MarkedStep(
         ("move", "split", "unit"), "rolling", "stop", strike="kill leader", moment="activation"

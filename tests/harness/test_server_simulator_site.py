@@ -41,7 +41,6 @@ def rename_a_task_until_a_start_is_refused():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_seeds_combine_each_kind_of_work_with_each_operation():
     plans = [draw_plan(random.Random(seed)) for seed in range(200)]
     pairs = {
@@ -200,7 +199,6 @@ def test_a_refused_command_of_a_flood_that_is_applied_is_found(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_that_outlasts_a_stop_is_found(monkeypatch):
     monkeypatch.setattr(Node, "stop", lambda _: asyncio.sleep(0))
     with pytest.raises(InvariantError, match=r"^stop: a/1 leaves"):

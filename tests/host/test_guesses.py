@@ -34,7 +34,6 @@ def test_a_program_that_a_test_starts_is_no_test():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_suite_counts_only_while_it_runs_and_never_after_a_real_member():
     ask = "print(is_under_test_runner())"
     assert output_of(f"{SUITE}kept = run(int); {ask}; run(lambda: {ask})") == ["False", "True"]

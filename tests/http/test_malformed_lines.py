@@ -35,7 +35,6 @@ def test_the_check_comes_before_h11_which_would_quote_the_line(step):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_it_accepts_the_same_messages_as_h11(monkeypatch):
     monkeypatch.setattr("rafthttp.http.malformed_lines._HARMLESS_BYTES_MAX", 0)
 

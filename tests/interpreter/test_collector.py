@@ -92,7 +92,6 @@ with without_collections():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_process_that_is_forked_meanwhile_collects_again():
     assert Program.check_output([sys.executable, "-c", FORK]) == b"1234"
 

@@ -40,7 +40,6 @@ def check_descendants(language):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("language", ["Python", "C"])
 def test_each_descendant_has_a_generation_of_its_own(language):
     # In a process without threads. If one asks for the GIL while C forks, the child waits for ever

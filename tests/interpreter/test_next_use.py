@@ -8,8 +8,6 @@ import pytest
 
 from rafthttp.interpreter.next_use import ITEM, Use, find_next_use
 
-pytestmark = pytest.mark.varying
-
 PROGRAM = """
 import contextlib, types
 

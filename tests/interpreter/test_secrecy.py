@@ -9,8 +9,6 @@ import pytest
 from rafthttp.http import Identity, Tokens, new_secret, read_secrets, write_secret
 from rafthttp.interpreter.secrecy import Secret, SecretBytes, hide_headers, hides_variables
 
-pytestmark = pytest.mark.varying
-
 
 def fail(word):
     raise ValueError(len(word))

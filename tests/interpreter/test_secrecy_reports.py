@@ -70,7 +70,7 @@ def by_sentry(error):
 
 @pytest.fixture(
     params=[
-        pytest.param([by_traceback], id="traceback", marks=pytest.mark.varying),
+        pytest.param([by_traceback], id="traceback"),
         pytest.param([by_django, by_sentry], id="Django and Sentry", marks=pytest.mark.slow),
     ]
 )

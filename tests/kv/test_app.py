@@ -82,7 +82,6 @@ KEYS = [
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_key_is_the_percent_decoded_path(services: Any) -> None:
     async with services() as (member,):
         for encoded, key in KEYS:
@@ -100,7 +99,6 @@ async def test_a_key_is_the_percent_decoded_path(services: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("prefix", ["/kv", "/a/kv/b", "/k%C3%B6/kv"])
 async def test_a_key_is_the_same_below_any_prefix(services: Any, prefix: str) -> None:
     """Behind a proxy that takes the prefix off, and in an application that is mounted there."""
@@ -139,7 +137,6 @@ REFUSED = [
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_invalid_request_gets_400(services: Any) -> None:
     async with services() as (member,):
         for path, says in REFUSED:
@@ -150,7 +147,6 @@ async def test_an_invalid_request_gets_400(services: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None:
     limit = 4900
     config = {"entry_size_bytes_max": limit}
@@ -170,7 +166,6 @@ async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_all_request_bodies_together_are_bounded(services: Any, http: Any) -> None:
     config = {"pending_bytes_max": 1000}
     async with services(config=config) as (member,), http(member) as client:
@@ -194,7 +189,6 @@ async def test_all_request_bodies_together_are_bounded(services: Any, http: Any)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_slow_bodies_are_refused_and_free_their_memory(
     services: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -207,7 +201,6 @@ async def test_slow_bodies_are_refused_and_free_their_memory(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_lists_come_in_pages(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         for number in range(5):
@@ -286,7 +279,6 @@ async def test_the_status_describes_the_node_and_its_cluster(services: Any, http
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_openapi_description_has_every_route(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         described = (await client.get("/openapi.json")).json()
@@ -299,7 +291,6 @@ async def test_the_openapi_description_has_every_route(services: Any, http: Any)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_everything_but_health_needs_the_token(services: Any, http: Any) -> None:
     async with services(token="a-rather-long-s3cret") as (member,):
         for given in (
@@ -411,7 +402,6 @@ async def test_a_node_that_stops_lets_another_lead_first(services: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_client_that_disconnects_within_its_body_leaves_no_trace(
     services: Any, http: Any
 ) -> None:

@@ -166,7 +166,6 @@ async def test_closing_the_client_does_not_look_like_a_cancelled_caller() -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_unknown_outcome_is_retried_and_stays_unknown() -> None:
     lost = b""  # the connection closes without an answer
     async with Stub(lost, response(503)) as stub, KVClient([stub.url], timeout=1.0) as client:
@@ -225,7 +224,6 @@ async def test_an_unreadable_status_page_does_not_fail_a_request(status_page: by
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_failed_connection_is_a_definite_outcome() -> None:
     async with KVClient(["http://127.0.0.1:1"], timeout=1.0) as client:
         with pytest.raises(ServiceError, match="cannot connect") as caught:

@@ -141,7 +141,6 @@ _NO_LEADER = response(503, b'{"error": "no leader is known", "outcome": "definit
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_last_response_is_reported_if_the_next_attempt_gets_none() -> None:
     async with answering(_NO_LEADER) as url, KVClient([url], timeout=1.0) as client:
         with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
@@ -155,7 +154,6 @@ async def test_the_last_response_is_reported_if_the_next_attempt_gets_none() -> 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_last_response_is_reported_if_another_node_is_down() -> None:
     gone = "http://127.0.0.1:1"
     async with (
@@ -177,7 +175,6 @@ async def test_a_failed_read_has_a_definite_outcome() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_errors_say_why_a_connection_failed() -> None:
     for url, reason in (
         ("http://127.0.0.1:1", "connection refused"),
@@ -191,7 +188,6 @@ async def test_errors_say_why_a_connection_failed() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_https_to_a_port_without_tls_is_explained() -> None:
     handlers: list[asyncio.Task[None] | None] = []
 
@@ -214,7 +210,6 @@ async def test_https_to_a_port_without_tls_is_explained() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_response_that_cannot_be_decompressed_is_an_error() -> None:
     spoiled = response(200, b"no gzip", "Content-Encoding: gzip")
     async with answering(spoiled) as url, KVClient([url], timeout=1.0) as client:

@@ -60,7 +60,6 @@ async def test_a_write_goes_to_another_cluster_only_once_the_own_one_is_gone(cap
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_node_tells_its_cluster_and_refuses_a_request_for_another():
     async with two_services() as (node, _), httpx.AsyncClient(trust_env=False) as client:
         url = f"http://{node.address}/kv/a"

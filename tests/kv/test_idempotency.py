@@ -18,14 +18,12 @@ ID = bytes(range(16))
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @given(st.text(st.characters(min_codepoint=32, max_codepoint=126), min_size=1, max_size=255))
 def test_a_key_is_parsed_as_it_was_rendered(key: str) -> None:
     assert parse([render(key)]) == key
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @given(st.integers(0, 10**15 - 1), st.integers(0, 10**15 - 1))
 def test_a_numbered_request_is_parsed_as_it_was_rendered(one: int, other: int) -> None:
     request = SessionRequest(ID, max(one, other), min(one, other))
@@ -89,7 +87,6 @@ async def test_a_repeat_does_not_undo_what_was_written_in_between(services: Any,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_session_numbers_its_writes(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         opened = await client.post("/sessions")
@@ -130,7 +127,6 @@ async def test_the_client_opens_a_session_for_more_than_one_write(services, monk
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_client_opens_another_session_when_its_own_has_expired(services: Any) -> None:
     async with services() as (member,), KVClient([member.url]) as client:
         await client.put("a", b"1")

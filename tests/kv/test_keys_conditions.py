@@ -29,7 +29,6 @@ CASES = [
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_write_is_done_only_if_its_condition_holds(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         for headers, if_old, if_missing in CASES:
@@ -42,7 +41,6 @@ async def test_a_write_is_done_only_if_its_condition_holds(services: Any, http: 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_read_has_conditions_too(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         assert (await client.put("/kv/k", content=b"old")).headers["etag"] == OLD

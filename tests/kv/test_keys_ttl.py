@@ -76,7 +76,6 @@ async def test_a_ttl_is_read_as_people_type_it_and_bad_ones_are_refused(services
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_repeated_put_keeps_its_deadline_and_must_have_the_same_ttl(services, http):
     async with services() as (member,), http(member, headers={"Idempotency-Key": "k"}) as client:
         await client.put("/kv/a?ttl=60")
@@ -87,7 +86,6 @@ async def test_a_repeated_put_keeps_its_deadline_and_must_have_the_same_ttl(serv
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.usefixtures("no_removal")
 async def test_an_expired_key_is_missing_before_it_is_removed(services, http):
     async with services() as (member,), http(member) as client:
@@ -148,7 +146,6 @@ async def test_long_keys_are_removed_although_log_entries_are_small(services):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.usefixtures("short_slots")
 async def test_writes_to_expired_keys_do_not_keep_an_earlier_one_from_being_removed(
     services, monkeypatch

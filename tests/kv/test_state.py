@@ -141,7 +141,6 @@ def test_snapshot_and_restore_need_no_copy_of_the_values(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_low_entry_limit_spares_the_entry_that_describes_the_commands(services, http):
     async with services(config={"entry_size_bytes_max": 500}) as (member,), http(member) as client:
         assert (await client.put("/kv/key", content=bytes(100))).status_code == 204
@@ -149,7 +148,6 @@ async def test_a_low_entry_limit_spares_the_entry_that_describes_the_commands(se
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_typed_client_cannot_store_what_the_http_api_refuses(services: Any) -> None:
     async with (
         services(config={"entry_size_bytes_max": 10_000}) as (member,),

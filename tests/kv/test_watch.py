@@ -26,7 +26,6 @@ from rafthttp.state import changes
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         async with client.stream("GET", "/kv?watch&prefix=app/") as response:
@@ -277,7 +276,6 @@ async def expiry_events(node, keys, prefixes):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_expiry_in_any_order_reaches_exactly_the_watches_of_its_keys(services):
     rng = random.Random(0)
 

@@ -26,7 +26,6 @@ def start_in(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("name", ["data", "./var/raft"])
 async def test_a_start_from_another_directory_is_refused_with_both_paths(
     start_in, tmp_path, caplog, name
@@ -81,7 +80,6 @@ async def test_data_that_were_moved_or_deleted_refuse_nothing(start_in, tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_another_member_and_a_node_that_runs_alone_are_not_refused(start_in, caplog):
     await start_in("one")
     await start_in("two", address="127.0.0.1:2")

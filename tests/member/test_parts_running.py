@@ -46,7 +46,6 @@ def only_member(listener, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("is_needed", [True, False])
 async def test_a_task_that_keeps_failing_fails_the_probes_if_the_node_needs_it(
     tmp_path, monkeypatch, caplog, is_needed

@@ -47,7 +47,6 @@ def make_node(storage):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("storage_in", [with_data_dir, with_own_stores])
 @pytest.mark.parametrize("new_release", ["empty", "a copy"])
 async def test_writes_and_snapshots_stay_in_the_directory_of_the_start(
@@ -169,7 +168,6 @@ async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, curr
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("path", ["absolute", "relative", "in the working directory"])
 @pytest.mark.parametrize("cure", [os.rename, shutil.copytree])
 async def test_the_next_start_is_refused_while_the_link_leads_to_an_empty_directory(

@@ -122,7 +122,6 @@ def fsm(node: Node[Recorder]) -> Recorder:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
     async with cluster() as nodes:
         assert nodes[0].raft.state is State.LEADER
@@ -136,7 +135,6 @@ async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_read_on_any_member_includes_all_acknowledged_writes() -> None:
     async with cluster() as nodes:
         for number in range(20):
@@ -259,7 +257,6 @@ async def test_a_command_that_may_have_reached_the_leader_is_not_sent_again(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
@@ -379,7 +376,6 @@ async def test_a_node_works_without_a_web_framework_and_starts_again(tmp_path: P
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_node_that_joins_keeps_the_cluster_id(
     tmp_path: Path,
 ) -> None:

@@ -92,7 +92,6 @@ async def test_only_those_with_a_key_learn_the_cause_from_a_stopped_member(tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_correction_without_the_index_is_refused_as_it_would_delete_a_write(tmp_path):
     first = halls()
     async with Node(first, data_dir=tmp_path) as node:
@@ -104,7 +103,6 @@ async def test_a_correction_without_the_index_is_refused_as_it_would_delete_a_wr
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_correction_of_the_manual_gets_past_the_command(tmp_path):
     first = halls()
     async with Node(first, data_dir=tmp_path) as node:

@@ -73,7 +73,6 @@ def stages_in(calls):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("stage", CALLS)
 def test_one_stage_runs_alone_and_installs_only_what_it_needs(stage, ci_run):
     done, calls = ci_run(stage)

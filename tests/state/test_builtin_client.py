@@ -60,7 +60,6 @@ def is_first(name: str, state: ClusterState) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_commands_of_the_library_have_names_and_waits_of_their_own() -> None:
     async with Node(Application) as node:
         cluster = cluster_of(node)
@@ -85,7 +84,6 @@ async def test_a_wait_ends_with_the_node() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_wait_sees_a_state_that_was_restored_on_another_thread() -> None:
     async with Node(Application) as node, Node(Application) as other:
         await call(cluster_of(other), Turns.add, "ada")

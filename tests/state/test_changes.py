@@ -103,7 +103,6 @@ async def test_the_snapshot_of_a_newer_leader_reaches_an_old_follower_and_its_it
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restored_snapshot_begins_again() -> None:
     async with Node(Seats) as node, Node(Seats) as other:
         for seat in ("A1", "A2"):

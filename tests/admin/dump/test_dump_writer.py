@@ -24,7 +24,6 @@ def shown(value, *, is_raw=True):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "value",
     [
@@ -67,7 +66,6 @@ def test_keys_that_look_the_same_all_stay():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_keys_stay_distinct_across_pieces_and_behind_masks(monkeypatch):
     monkeypatch.setattr(fields, "_ITEMS_MAX", 1)
     assert dumped(member_with(Store, by_key={1: 0, "1": 1}))["by_key"] == {"1": 0, "1#2": 1}
@@ -100,7 +98,6 @@ def test_each_item_of_a_field_is_whole_also_in_a_cycle(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_sharing_at_every_level_does_not_multiply_the_output():
     value = []
     for _ in range(60):
@@ -115,7 +112,6 @@ def depth_of(value):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_long_chain_stays_within_the_depth_that_jq_reads():
     links = [Link(None)]
     for _ in range(1500):
@@ -187,7 +183,6 @@ def orders(count):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_format_1_is_read_in_pieces_and_with_unusual_values():
     more = {(1, 2): 2**70, "text": "\ud800"} | dict.fromkeys(range(10_001))
     found = dumped(member_with(Shop, 1, orders=orders(1), more=more))
@@ -200,7 +195,6 @@ def test_format_1_is_read_in_pieces_and_with_unusual_values():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_snapshot_of_a_hold_shows_the_active_fields_once():
     held = Members(Shop, NextShop).members[1]
     held.fsm.is_held = lambda: True

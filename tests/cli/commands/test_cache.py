@@ -87,7 +87,6 @@ def site(tmp_path, capsysbinary, own_adapters, project):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("params", "options", "namespace", "head"),
     [

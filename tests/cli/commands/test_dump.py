@@ -157,7 +157,6 @@ def test_a_reader_that_has_ended_causes_no_error_text(backup):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("flags", [[], ["--stale"]])
 async def test_a_cluster_is_dumped_and_no_file_stays(dump, tmp_path, monkeypatch, flags):
     scratch = tmp_path / "scratch"

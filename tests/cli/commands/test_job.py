@@ -62,7 +62,6 @@ async def running_site(directory, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_run_is_recorded_and_its_failure_fails_the_command(tmp_path, capsys):
     async with running_site(tmp_path, capsys) as site:
         typed, *shown = block(PAGE, "job run").splitlines()
@@ -81,7 +80,6 @@ async def test_a_run_is_recorded_and_its_failure_fails_the_command(tmp_path, cap
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_requests_during_a_run_are_one_run_after_it(tmp_path, capsys):
     async with running_site(tmp_path, capsys) as site:
         site.may_end.clear()
@@ -99,7 +97,6 @@ async def test_requests_during_a_run_are_one_run_after_it(tmp_path, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_run_that_no_process_can_begin_stays_requested(tmp_path, capsys, monkeypatch):
     hurried = SimpleNamespace(monotonic=count(step=3600).__next__, sleep=lambda _: None)
     monkeypatch.setattr(job, "time", hurried)

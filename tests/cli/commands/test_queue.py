@@ -55,7 +55,6 @@ async def operating(directory, capsys, size=1):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         run, node = operator.run, operator.node
@@ -98,7 +97,6 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         body = write_body(["x" * 300, SecretStr("hunter2")], {"to": ODD})
@@ -116,7 +114,6 @@ async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_number_finds_a_message_in_every_state_but_in_no_other_queue(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         node = operator.node

@@ -54,7 +54,6 @@ def run(tmp_path, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_deleted_values_of_the_state_the_cache_and_queues_leave_each_member(tmp_path, run):
     async with TypedNodes(tmp_path, Users) as nodes:
         first = nodes.running[0]
@@ -95,7 +94,6 @@ async def test_deleted_values_of_the_state_the_cache_and_queues_leave_each_membe
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_backups_and_other_files_are_named_and_stay(tmp_path, run):
     data_dir = tmp_path / "n1"
     write_to = ["migrations/before-2.partial", "monday.tar.gz", "old/\x1b[2Jtuesday"]

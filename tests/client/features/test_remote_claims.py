@@ -63,7 +63,6 @@ async def test_waiters_write_nothing_while_they_wait_and_are_served_in_order(mon
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_client_waits_for_more_locks_than_it_has_connections(monkeypatch):
     monkeypatch.setattr(remote_claims, "_WAITING_MAX", 2)
     names, served = [str(number) for number in range(5)], []
@@ -101,7 +100,6 @@ async def test_a_member_that_is_cut_off_answers_a_waiter_with_an_error(tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_claims_beyond_the_limit_are_refused_at_once(monkeypatch):
     monkeypatch.setattr(claims, "CLAIMS_MAX", 3)
     async with node_and_client() as (node, client):

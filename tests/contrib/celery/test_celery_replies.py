@@ -50,7 +50,6 @@ def reply(worker, queue):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("expires", [timedelta(hours=1), 0, None])
 def test_replies_go_by_the_setting_of_their_caller(copy, monkeypatch, expires):
     with rpc_app(expires) as caller, rpc_app(1) as worker:
@@ -94,7 +93,6 @@ def test_a_message_of_plain_kombu_stays_beside_any_back_end(copy, monkeypatch, b
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_application_may_be_configured_after_a_message_of_plain_kombu(copy, monkeypatch):
     app = Celery(set_as_current=False)
     monkeypatch.setattr(replies, "current_app", app)

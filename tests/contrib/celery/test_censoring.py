@@ -5,7 +5,6 @@ import pytest
 from harness.queues.celery_results import app_with
 
 
-@pytest.mark.varying
 @pytest.mark.usefixtures("own_adapters")
 @pytest.mark.parametrize("separator", [";rafthttp://", ";", " "])
 def test_a_report_shows_a_list_without_commas(separator):

@@ -41,7 +41,6 @@ class Chord:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_part_that_runs_twice_counts_once_and_nothing_is_left(member):
     chord = Chord(0)
     chord.returns("c", 3, 2)
@@ -58,7 +57,6 @@ def test_a_part_that_runs_twice_counts_once_and_nothing_is_left(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_parts_that_return_at_once_send_one_callback():
     chord, numbers = Chord(4), [0, 1, 2, 3] * 3
     with ThreadPoolExecutor(12) as threads:
@@ -67,7 +65,6 @@ def test_parts_that_return_at_once_send_one_callback():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_nested_chord_needs_no_result_that_can_be_evicted(member):
     chord = Chord(3)
     a, b, c = map(chord.app.AsyncResult, "abc")
@@ -79,7 +76,6 @@ def test_a_nested_chord_needs_no_result_that_can_be_evicted(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_chord_waits_for_a_task_that_was_added():
     chord = Chord(1)
     for _ in range(2):
@@ -90,7 +86,6 @@ def test_a_chord_waits_for_a_task_that_was_added():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_callback_is_sent_after_its_worker_has_ended_or_the_broker_was_away():
     chord = Chord(1)
     chord.errors = [OperationalError(), SystemExit()]
@@ -101,7 +96,6 @@ def test_the_callback_is_sent_after_its_worker_has_ended_or_the_broker_was_away(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_failed_part_fails_the_chord_once_all_have_returned():
     chord = Chord(2)
     chord.app.backend.mark_as_failure("a", KeyError("why"), request=chord.request("a"))
@@ -113,7 +107,6 @@ def test_a_failed_part_fails_the_chord_once_all_have_returned():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_part_without_room_fails_its_chord_and_evicts_no_other():
     waiting = Chord(0, chords_size_max="4KiB")
     waiting.app.backend.set_chord_size("other", 2)
@@ -128,7 +121,6 @@ def test_a_part_without_room_fails_its_chord_and_evicts_no_other():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_chord_fails_if_a_part_has_expired(member):
     chord = Chord(2)
     chord.returns("a", 1)

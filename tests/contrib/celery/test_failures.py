@@ -48,7 +48,6 @@ def test_only_a_success_wins_a_race_with_a_report(app, monkeypatch, earlier, rac
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_dead_letter_that_had_succeeded_completes_its_chord(app):
     sent = []
     app.send_task = lambda _name, args, *_, **__: sent.append(args[0])

@@ -47,7 +47,6 @@ def take_report(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("place", ["headers", "kwargs"])
 @pytest.mark.parametrize("kind", ["decimal", "datetime", "unregistered"])
 def test_a_value_that_cannot_be_decoded_fails_its_chain(app, take_report, place, kind):
@@ -70,7 +69,6 @@ def test_an_error_callback_that_raises_does_not_repeat_a_report(app, take_report
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_error_callback_that_cannot_be_sent_has_three_attempts(app, take_report):
     def refuse(*_, **__):
         raise OperationalError("refused")

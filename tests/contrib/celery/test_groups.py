@@ -120,7 +120,6 @@ def hooked(app, number, function):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("count", "lengths"), [(1, [1]), (2, [1, 1]), (5, [1, 4]), (11, [1, 4, 4, 2])]
 )
@@ -132,7 +131,6 @@ def test_a_group_returns_once_all_is_stored_in_order(app, member, requests, coun
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "build",
     [
@@ -151,7 +149,6 @@ def test_the_groups_of_a_workflow_have_batches(app, member, requests, build):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_each_task_keeps_its_queue_priority_and_delay(app, member, requests):
     group(
         *tasks(app, [0]),
@@ -166,7 +163,6 @@ def test_each_task_keeps_its_queue_priority_and_delay(app, member, requests):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_for_several_queues_overtakes_no_other(app, member, requests):
     news = Exchange("news", "topic")
     app.conf.task_queues = [Queue("celery", news, "#"), Queue("audit", news, "audit")]
@@ -180,7 +176,6 @@ def test_a_task_for_several_queues_overtakes_no_other(app, member, requests):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_large_tasks_make_shorter_batches(app, member, requests, monkeypatch):
     monkeypatch.setattr(batches, "_SIZE_BYTES_MAX", 25_000)
     group([app.signature("work", [number, "x" * 10_000]) for number in range(5)]).apply_async()
@@ -189,7 +184,6 @@ def test_large_tasks_make_shorter_batches(app, member, requests, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("signal", "counts"),
     [
@@ -207,7 +201,6 @@ def test_a_signal_sees_each_earlier_task_stored(app, member, signal, counts):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_handler_that_is_connected_during_a_group_sees_its_tasks_stored(app, member):
     seen = []
     with ExitStack() as stack:
@@ -218,7 +211,6 @@ def test_a_handler_that_is_connected_during_a_group_sees_its_tasks_stored(app, m
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_event_follows_its_stored_task(app, member, monkeypatch):
     app.conf.task_send_sent_event = True
     seen = []
@@ -231,7 +223,6 @@ def test_an_event_follows_its_stored_task(app, member, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_overridden_apply_async_returns_once_its_task_is_stored(app, member):
     seen = []
 
@@ -252,7 +243,6 @@ def wrap_send_task(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "change",
     [
@@ -270,7 +260,6 @@ def test_an_application_with_its_own_way_to_send_has_no_batches(app, requests, c
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "build",
     [
@@ -289,7 +278,6 @@ def test_other_groups_have_no_batches(app, member, requests, build):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_table_of_routes_allows_batches(app, member, requests):
     app.conf.task_routes = {"work": {"queue": "other"}}
     group(tasks(app, range(5))).apply_async()
@@ -298,7 +286,6 @@ def test_a_table_of_routes_allows_batches(app, member, requests):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_other_tasks_are_stored_at_once_in_the_middle_of_a_group(app, member):
     seen = []
 
@@ -339,7 +326,6 @@ def test_a_full_queue_takes_the_same_tasks_as_without_batches(app, member, reque
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_small_queue_takes_a_group_as_long_as_its_workers_keep_up(app, member, requests):
     purged_counts = []
 
@@ -355,7 +341,6 @@ def test_a_small_queue_takes_a_group_as_long_as_its_workers_keep_up(app, member,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("failing", [1, 2], ids=["full batch", "last batch"])
 def test_the_retry_policy_repeats_a_batch_that_was_not_stored(app, member, requests, failing):
     requests.faults = {failing: OUTAGE, failing + 1: OUTAGE}
@@ -364,7 +349,6 @@ def test_the_retry_policy_repeats_a_batch_that_was_not_stored(app, member, reque
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("options", "attempts"), [({"retry": False}, 1), ({"retry_policy": {"max_retries": 1}}, 2)]
 )
@@ -377,7 +361,6 @@ def test_a_group_ends_when_its_retry_policy_does(app, member, requests, options,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("kind", [TimedOutError, EntryTooLargeError])
 def test_a_batch_with_an_unknown_outcome_is_not_repeated(app, member, requests, kind):
     error = kind("the leader has failed")
@@ -401,7 +384,6 @@ def test_a_retry_of_celery_does_not_repeat_such_a_batch_either(member, requests)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_policy_that_retries_any_error_repeats_only_one_task(app, member, requests):
     requests.faults = {1: raising(TimedOutError("late", outcome=Outcome.UNKNOWN), is_stored=True)}
     policy = {"retry_errors": (OperationalError,), "max_retries": 1}
@@ -410,7 +392,6 @@ def test_a_policy_that_retries_any_error_repeats_only_one_task(app, member, requ
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, requests):
     requests.faults = {1: raising(EntryTooLargeError("too large")), 4: OUTAGE}
     group(tasks(app, range(8))).apply_async()
@@ -419,7 +400,6 @@ def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, request
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_tasks_before_one_that_cannot_be_encoded_are_stored(app, member):
     with pytest.raises(EncodeError):
         group(tasks(app, [0, 1, 2, object(), 4])).apply_async()
@@ -433,7 +413,6 @@ def test_an_error_says_if_those_tasks_could_not_be_stored_either(app, requests):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("error", [SoftTimeLimitExceeded, KeyboardInterrupt])
 def test_an_interrupted_group_sends_nothing_more(app, member, requests, error):
     requests.faults = {1: raising(error())}

@@ -38,7 +38,6 @@ def recovery(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_message_is_acknowledged_only_after_its_revocation_is_stored(app, member, recovery):
     def count_held():
         return sum(queue.held for queue in member.internals.ask(calls.read_stats("celery/celery")))
@@ -103,7 +102,6 @@ def test_an_outage_repeats_a_store_and_another_error_holds_up_no_later_one(app, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("protocol", [1, 2])
 def test_a_slow_callback_holds_up_only_its_own_acknowledgement(app, member, recovery, protocol):
     def list_numbers():
@@ -159,7 +157,6 @@ def test_a_stop_gives_up_a_store(app, recovery, monkeypatch, caplog, cause):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_loop_gives_up_reading_results_until_the_outage_ends(app, recovery, monkeypatch):
     def get_after_outage(cache, key):
         keys.append(key)

@@ -45,7 +45,6 @@ def test_a_task_that_reaches_the_log_late_keeps_its_time(app, monkeypatch, way, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_that_waits_in_the_outbox_keeps_its_time(app, monkeypatch):
     outbox = []
     main_process = SimpleNamespace(event_exchange="celeryev", store=outbox.append)

@@ -50,7 +50,6 @@ def test_a_poll_finds_the_replies_from_before_and_after_a_get(app, lingering):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_new_back_end_with_the_same_queue_gets_its_reply(app, lingering):
     assert answered(app, "first").get(timeout=TIMEOUT_SECONDS) == "first"
     of_new_thread = type(app.backend)(app)

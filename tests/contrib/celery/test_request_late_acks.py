@@ -28,7 +28,6 @@ def app(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("acks_late", [False, True])
 def test_an_ack_may_wait_only_with_acks_late(app, monkeypatch, acks_late):
     late_acks = []

@@ -83,7 +83,6 @@ def fail_once(monkeypatch, kind, *, is_applied):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_of_missed_runs_only_the_latest_is_sent(beats):
     beat = beats.start()
     assert beats.tick(beat, seconds=59) == 0
@@ -94,7 +93,6 @@ def test_of_missed_runs_only_the_latest_is_sent(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_beat_that_stands_by_publishes_nothing_and_continues_from_the_last_run(beats):
     first = beats.start()
     second = beats.start(schedule=120)
@@ -107,7 +105,6 @@ def test_a_beat_that_stands_by_publishes_nothing_and_continues_from_the_last_run
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_crontab_of_the_guide_follows_its_time_zone_into_summer_time(beats):
     settings = {}
     exec(block(PAGE, "crontab("), settings)
@@ -119,7 +116,6 @@ def test_the_crontab_of_the_guide_follows_its_time_zone_into_summer_time(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_successor_whose_clock_is_behind_does_not_repeat_a_run(beats, caplog):
     first = beats.start(crontab(minute=0))
     assert beats.tick(first, hours=1) == 1
@@ -132,7 +128,6 @@ def test_a_successor_whose_clock_is_behind_does_not_repeat_a_run(beats, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("other", [{"broker_url": "rafthttp:///shop"}, {"main": "shop"}])
 def test_each_application_has_its_own_sender(beats, other):
     first = beats.start()
@@ -142,7 +137,6 @@ def test_each_application_has_its_own_sender(beats, other):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_entries_can_be_added_and_removed_and_have_any_name(beats):
     beat = beats.start()
     del beat.schedule["entry"]
@@ -153,7 +147,6 @@ def test_entries_can_be_added_and_removed_and_have_any_name(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_schedule_that_is_always_due_sets_its_own_pace(beats):
     class Always(BaseSchedule):
         def is_due(self, last_run_at):
@@ -163,7 +156,6 @@ def test_a_schedule_that_is_always_due_sets_its_own_pace(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_back_end_without_expiry_is_cleaned_up(beats, tmp_path):
     beat = beats.start(backend=f"file://{tmp_path}", beat_schedule={}, result_expires=60)
     assert beats.tick(beat, days=1) == 1
@@ -171,7 +163,6 @@ def test_a_back_end_without_expiry_is_cleaned_up(beats, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_run_waits_until_all_its_queues_have_room_and_holds_up_no_other(beats, caplog):
     queues = [Queue(name, Exchange("news", "topic"), "#") for name in "ab"]
     beat = beats.start(options={"queue": queues[0]})
@@ -188,7 +179,6 @@ def test_a_run_waits_until_all_its_queues_have_room_and_holds_up_no_other(beats,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_later_run_replaces_one_that_a_full_queue_has_refused(beats):
     beat = beats.start()
     beats.ask(calls.set_limit("celery/celery", 1))
@@ -198,7 +188,6 @@ def test_a_later_run_replaces_one_that_a_full_queue_has_refused(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_after_an_unknown_outcome_a_run_is_sent_and_recorded_once(
     beats, monkeypatch, caplog, is_applied
@@ -212,7 +201,6 @@ def test_after_an_unknown_outcome_a_run_is_sent_and_recorded_once(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_run_with_a_countdown_keeps_its_time_while_beat_tries_again(beats, monkeypatch):
     beat = beats.start(options={"countdown": 1000})
     beats.now = datetime.now(UTC)
@@ -226,7 +214,6 @@ def test_a_run_with_a_countdown_keeps_its_time_while_beat_tries_again(beats, mon
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_outage_while_celery_publishes_loses_no_run(beats, monkeypatch, caplog):
     beat = beats.start(task_publish_retry=False)
     assert beats.tick(beat, minutes=1) == 1
@@ -253,7 +240,6 @@ def add_task(beat, copies):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("copies", "waiting"), [(0, 0), (3, 3), ("raises TypeError", 0)])
 def test_a_tasks_own_apply_async_is_called_once_for_a_run(beats, copies, waiting):
     beat = beats.start()
@@ -263,7 +249,6 @@ def test_a_tasks_own_apply_async_is_called_once_for_a_run(beats, copies, waiting
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_broadcast_queue_gets_all_tasks_of_a_run_in_order(beats):
     beat = beats.start(options={"queue": Broadcast("all")})
     add_task(beat, 2)
@@ -286,7 +271,6 @@ def test_a_run_that_is_too_large_for_one_command_is_skipped_with_a_warning(beats
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_run_that_is_routed_to_no_queue_counts(beats):
     beat = beats.start(options={"exchange": "nowhere", "routing_key": "key"})
     assert beats.tick(beat, minutes=1) == 0
@@ -294,7 +278,6 @@ def test_a_run_that_is_routed_to_no_queue_counts(beats):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_beat_waits_until_all_members_know_schedules(beats, monkeypatch, caplog):
     with monkeypatch.context() as patch:
         for kind in (operations.DeclareSchedule, operations.SendRun):
@@ -318,7 +301,6 @@ def test_the_mixin_is_refused_without_a_database():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_frequent_entry_does_not_make_beat_ask_the_others_as_often(beats, monkeypatch):
     entries = {
         "frequent": {"task": "work", "schedule": 1},

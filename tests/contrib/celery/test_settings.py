@@ -116,7 +116,6 @@ def test_the_timeout_of_a_retry_policy_ends_the_wait(timeout, gives_up):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @given(st.booleans(), st.integers(1, 1000), st.integers(2, 60))
 def test_options_mean_the_same_in_the_url(lowest_first, deliveries, ttl):
     query = f"lowest_priority_first={lowest_first}&DELIVERIES_MAX={deliveries}&consumer_ttl={ttl}s"
@@ -133,7 +132,6 @@ def test_a_list_of_urls_keeps_its_application_and_options_after_an_error(caplog)
     assert caplog.messages == []
 
 
-@pytest.mark.varying
 def test_a_report_shows_several_addresses_and_hides_other_passwords():
     url = "rafthttp://127.0.0.1:1,127.0.0.1:2/shop"
     report = app_with(url, cache_backend="redis://:hidden@127.0.0.1:3").bugreport()

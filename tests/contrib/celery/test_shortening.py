@@ -41,7 +41,6 @@ def test_any_details_leave_the_value_and_the_class_of_the_error(serializer, seed
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_only_large_details_are_shortened_and_they_keep_both_ends(caplog):
     app = app_with(**SMALL_ROOM)
     text = f"first {'x' * 20_000} last"

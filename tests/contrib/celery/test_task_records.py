@@ -117,7 +117,6 @@ def outcome_of(store, *arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 @pytest.mark.parametrize("is_extended", [False, True])
 def test_several_workers_store_what_celery_would(member, serializer, is_extended):
@@ -156,7 +155,6 @@ def test_a_result_that_is_too_large_is_no_error_after_a_success(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_success_stays_among_threads_that_share_a_back_end(member):
     backend = app_with(result_backend_thread_safe=True).backend
     with ThreadPoolExecutor(4) as threads:

@@ -34,7 +34,6 @@ def dead_letters(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("lowest_first", "order"), [(False, "cbda"), (True, "abdc")])
 def test_tasks_come_by_priority_and_then_by_age(app, lowest_first, order):
     app.conf.broker_transport_options = {"lowest_priority_first": lowest_first}
@@ -44,7 +43,6 @@ def test_tasks_come_by_priority_and_then_by_age(app, lowest_first, order):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_waits_in_the_queue_until_its_eta(app, member):
     app.conf.timezone = "America/New_York"
     app.send_task("later", countdown=600)
@@ -55,7 +53,6 @@ def test_a_task_waits_in_the_queue_until_its_eta(app, member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_deleting_a_queue_if_it_is_empty_spares_its_delayed_tasks(app):
     app.send_task("later", countdown=600)
     with app.connection_for_write() as connection:
@@ -64,7 +61,6 @@ def test_deleting_a_queue_if_it_is_empty_spares_its_delayed_tasks(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_exchanges_route_by_bindings_that_another_process_has_declared(app, caplog):
     topic, direct = Exchange("news", "topic"), Exchange("jobs")
     with app.connection_for_read() as other:
@@ -84,7 +80,6 @@ def test_exchanges_route_by_bindings_that_another_process_has_declared(app, capl
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_producer_stores_its_lost_binding_again(app, member):
     app.conf.task_queues = [Queue("celery", Exchange("news", "topic"), "a.*")]
     app.send_task("before", routing_key="a.b")
@@ -94,7 +89,6 @@ def test_a_producer_stores_its_lost_binding_again(app, member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
     got = []
     with app.connection_for_read() as one, app.connection_for_read() as other:
@@ -109,7 +103,6 @@ def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_private_queue_gets_its_messages_beside_a_stored_one(app):
     topic, got = Exchange("news", "topic"), []
     with app.connection_for_read() as one, app.connection_for_write() as other:
@@ -128,7 +121,6 @@ def test_tasks_migrate_from_another_broker(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_applications_are_kept_apart(app):
     with Connection("rafthttp:///shop") as shop:
         app.send_task("of the shop", connection=shop)
@@ -137,7 +129,6 @@ def test_applications_are_kept_apart(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_that_is_requeued_too_often_becomes_a_dead_letter(app, member):
     app.send_task("a")
     with app.connection_for_read(transport_options={"deliveries_max": 2}) as connection:
@@ -149,7 +140,6 @@ def test_a_task_that_is_requeued_too_often_becomes_a_dead_letter(app, member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_foreign_bytes_become_a_dead_letter(app, member):
     member.internals.ask(calls.put("celery/celery", b"[]\n"))
     app.send_task("a")
@@ -158,7 +148,6 @@ def test_foreign_bytes_become_a_dead_letter(app, member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_full_queue_and_a_huge_task_are_refused(app, member):
     with pytest.raises(EncodeError, match="8,388,608"):
         app.send_task("huge", ["x" * 2**23], argsrepr="")

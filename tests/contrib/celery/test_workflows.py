@@ -81,7 +81,6 @@ def last_states(result):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("shape", "backend", "protocol"),
     [
@@ -100,7 +99,6 @@ def test_the_last_results_of_a_workflow_fail(app, tmp_path, shape, backend, prot
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("shape", ["chain", "group", "chord", "chain in header"])
 def test_an_expired_task_ends_its_workflow(app, shape):
     result = build(app, SHAPES[shape]).delay()
@@ -110,7 +108,6 @@ def test_an_expired_task_ends_its_workflow(app, shape):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_chain_goes_on_if_its_expired_task_had_succeeded(app):
     result = build(app, SHAPES["chain"]).delay()
     [request] = take_requests(app)
@@ -151,7 +148,6 @@ def test_the_error_callback_of_a_workflow_runs_once(app, shape):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_chord_fails_although_its_error_callback_exits(app):
     @app.task(shared=False)
     def leave(_request, _error, _traceback):
@@ -163,7 +159,6 @@ def test_a_chord_fails_although_its_error_callback_exits(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("has_chain", [False, True], ids=["task", "chain"])
 def test_each_error_callback_of_nested_chords_is_sent_once(member, request, has_chain):
     request.addfinalizer(pools.reset)

@@ -156,7 +156,6 @@ def counts(backend):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_result_follows_its_task_and_signals_tell_of_each_step(backend):
     seen = []
 
@@ -185,7 +184,6 @@ def test_a_result_follows_its_task_and_signals_tell_of_each_step(backend):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_coroutine_enqueues_a_coroutine(backend):
     async def enqueue():
         return await doubled.aget_result((await doubled.aenqueue(21)).id)
@@ -195,7 +193,6 @@ def test_a_coroutine_enqueues_a_coroutine(backend):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_context_variable_ends_with_the_task_that_has_set_it(backend):
     results = [task.enqueue("ada") for task in (serves, serves_on_loop, serves_on_loop, serves)]
     with working(backend):
@@ -216,7 +213,6 @@ def test_a_coroutine_without_a_thread_waits_and_loses_no_attempt(backend, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_tasks_run_by_priority_in_their_own_queue_and_not_before_their_time(backend):
     tomorrow = timezone.now() + timedelta(days=1)
     later = echo.using(run_after=tomorrow, priority=100).enqueue("later")
@@ -240,7 +236,6 @@ def test_a_task_keeps_its_time_although_its_sending_waits(backend, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("error", "cause"), [(MemoryError, "it lacks memory"), (OSError, "threads has failed .OSError")]
 )
@@ -276,7 +271,6 @@ def test_a_worker_whose_consumer_keeps_failing_ends(backend, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backend, caplog):
     with working(backend):
         result = reaches(fails_once.enqueue(), "FAILED")
@@ -293,7 +287,6 @@ def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backe
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("how", "kind"), [("exit", SystemExit), ("object", TypeError), ("large", EntryTooLargeError)]
 )
@@ -305,7 +298,6 @@ def test_an_exit_or_a_value_that_cannot_be_stored_fails_only_its_task(backend, h
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_refused_task_leaves_nothing_behind(backend):
     with pytest.raises(TypeError):
         echo.enqueue(object())
@@ -320,7 +312,6 @@ def test_a_refused_task_leaves_nothing_behind(backend):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_it(
     backend, monkeypatch
 ):
@@ -347,7 +338,6 @@ def renew(worker):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkeypatch):
     result = echo.enqueue()
     monkeypatch.delattr(THIS, "echo")
@@ -362,7 +352,6 @@ def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeypatch):
     for number in range(20):
         doubled.enqueue(number)
@@ -375,7 +364,6 @@ def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeyp
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("stored", "shown"), [("RUNNING", "FAILED"), ("SUCCESSFUL",) * 2])
 def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, caplog, stored, shown):
     def crash(delivery):
@@ -403,7 +391,6 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, cap
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
     backend.internals.results._cache = backend.internals.cluster.namespace(
         uuid.uuid4().hex, OUTLAST_OUTAGE, size_max="16KiB"
@@ -419,7 +406,6 @@ def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(backend):
     result = sends.enqueue(["next", "more"])
     ask(backend, calls.set_limit, 1)
@@ -430,7 +416,6 @@ def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(ba
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_stopped_worker_finishes_its_tasks_and_takes_no_more(backend):
     results = [held.enqueue() for _ in range(3)]
     with working(backend, concurrency=2):
@@ -448,7 +433,6 @@ def test_old_connections_are_closed_before_and_after_a_task(backend, monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_no_late_write_undoes_the_end_of_a_task(backend):
     result = echo.enqueue()
     first = backend.internals.results.load_record(result.id)
@@ -484,7 +468,6 @@ def lose_answers(monkeypatch, is_lost):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_and_what_it_sends_run_once_although_answers_are_lost(backend, monkeypatch):
     attempts = []
     result = sends.enqueue(["mail"])
@@ -505,7 +488,6 @@ def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backe
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("task_name", ["pays", "pays_in_a_group"])
 async def test_a_task_waits_in_a_pause_and_a_stop_puts_it_back_without_an_attempt(
     backend, monkeypatch, task_name

@@ -145,7 +145,6 @@ def test_it_does_what_a_dictionary_with_a_clock_does(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_idle_cluster_removes_an_expired_key_with_one_entry_and_then_writes_nothing():
     async def scenario(cluster):
         leader = await cluster.leader()

@@ -173,7 +173,6 @@ def client_key(node):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_node_without_a_class_can_get_one_later(tmp_path):
     class Tally(StateMachine):
         count: int
@@ -192,7 +191,6 @@ async def test_a_node_that_cannot_have_a_cache_says_why():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.cache.set("first", 1)

@@ -140,7 +140,6 @@ def test_entries_of_the_version_before_even_sessions_still_spare_users(monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     "version",
     [

@@ -156,7 +156,6 @@ def test_the_option_is_read_as_people_type_it():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("caller", ["node", "client", "async client"])
 async def test_a_real_member_gets_no_entry_for_an_unchanged_value(tmp_path, caller):
     async def writes(value, ttl):

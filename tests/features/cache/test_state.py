@@ -43,7 +43,6 @@ def test_it_does_what_a_dictionary_with_a_clock_does(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_key_expires_exactly_at_its_deadline_and_stays_away():
     copies = Copies()
     copies.cache.set("a", 1, 10)

@@ -77,7 +77,6 @@ def test_durations_are_seconds_or_timedeltas():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_task_that_asks_for_its_own_lock_gets_an_error_and_keeps_the_lock():
     async with serving_node() as node, AsyncClient([node.address]) as client:
         for outer in (node, client):
@@ -92,7 +91,6 @@ async def test_a_task_that_asks_for_its_own_lock_gets_an_error_and_keeps_the_loc
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_thread_that_asks_for_its_own_lock_gets_an_error():
     def ask():
         with pytest.raises(RuntimeError, match=NESTED), client.lock("x"):
@@ -126,7 +124,6 @@ async def test_a_task_that_a_block_has_started_waits_and_is_logged(caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_task_that_would_block_the_event_loop_of_the_holder_gets_an_error():
     async def view(client):
         with client.lock("x", ttl=600):
@@ -153,7 +150,6 @@ async def test_a_task_that_a_thread_starts_without_waiting_for_it_may_wait_for_t
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("has_context", [True, False])
 async def test_a_thread_of_a_pool_may_wait_for_a_lock_that_it_took_for_another_request(has_context):
     """FastAPI enters and leaves a dependency on threads of a pool, in the request's context."""
@@ -174,7 +170,6 @@ async def test_a_thread_of_a_pool_may_wait_for_a_lock_that_it_took_for_another_r
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_same_name_in_another_cluster_is_another_lock():
     async with Node(Empty) as one, Node(Empty) as two:
         await take(two, "so that the fences differ")

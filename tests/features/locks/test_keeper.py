@@ -196,7 +196,6 @@ async def test_exactly_one_of_many_attempts_gets_a_free_lock() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_waiter_whose_claim_was_removed_goes_to_the_end_of_the_queue() -> None:
     held: list[Lock] = []
     async with Node(Empty) as node, asyncio.TaskGroup() as group:
@@ -256,7 +255,6 @@ async def test_waiters_get_an_error_when_their_node_stops_and_leave_the_queue() 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_waiter_sees_its_turn_in_a_snapshot() -> None:
     async with Node(Empty) as node:
         held: list[Lock] = []

@@ -50,7 +50,6 @@ def claims(node):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("kind", ["node", "client"])
 async def test_a_cancelled_block_keeps_its_lock_until_its_thread_has_returned(kind):
     async with node_and(kind) as (node, who):
@@ -88,7 +87,6 @@ async def test_a_node_that_stops_renews_the_lock_of_a_thread_and_waits(monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_client_that_is_closed_waits_for_a_thread_and_releases_its_lock():
     async with node_and("client") as (node, client):
         work = Work()
@@ -142,7 +140,6 @@ async def test_no_thread_starts_without_the_lock():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_more_threads_than_the_executor_has_work_at_once():
     barrier = threading.Barrier(40, timeout=TIMEOUT_SECONDS)
 

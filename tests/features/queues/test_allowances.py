@@ -102,7 +102,6 @@ def test_a_schedule_and_a_revival_use_the_allowance_of_their_kind():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_stored_messages_get_their_allowance_at_the_activation():
     copy = limited("q", version=records.FULL_QUEUES_SINCE - 1)
     assert fill(copy, delay=60) == 3

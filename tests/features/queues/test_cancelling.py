@@ -194,7 +194,6 @@ def test_slips_say_what_to_write():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_node_and_both_clients_cancel_and_the_key_gets_a_new_time(tmp_path):
     async with TypedNodes(tmp_path, Diary, 1) as nodes:
         node = nodes.running[0]

@@ -22,7 +22,6 @@ def bodies_in(copy, name):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("seed", range(8))
 def test_each_run_is_sent_whole_and_once_however_commands_are_delayed_or_repeated(seed):
     chance = random.Random(seed)

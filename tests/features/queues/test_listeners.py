@@ -61,7 +61,6 @@ async def open_member():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("seed", "topic_count"), [(0, 1), (1, 3), (2, 10), (3, 200)])
 @in_virtual_time
 async def test_each_listener_gets_all_behind_its_start_once(seed, topic_count, monkeypatch):

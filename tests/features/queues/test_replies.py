@@ -161,7 +161,6 @@ def test_a_consumer_that_holds_many_replies_costs_other_queues_none(copy):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
 def test_the_activation_drops_no_reply_and_an_excess_goes_in_steps(version, monkeypatch):
     monkeypatch.setattr(reply_eviction, "REMOVALS_MAX", 3)
@@ -208,7 +207,6 @@ def test_the_bytes_of_replies_add_up(copy, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_reply_to_a_full_room_does_not_look_at_every_queue(copy):
     copy.ask(calls.set_limit(None, 100 * 500))
     names = [f"caller-{number}" for number in range(100)]

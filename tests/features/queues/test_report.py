@@ -43,7 +43,6 @@ def test_queues_with_trouble_come_first_and_all_are_counted():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_largest_summary_is_small_and_keeps_names_apart():
     state = state_with({f"{chr(1) * 495}{number}": queue(1) for number in range(QUEUES_MAX)})
     summary = summarize_queues(state, NOW)

@@ -90,7 +90,6 @@ def test_old_revocations_are_forgotten(copy, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("seed", range(2))
 def test_the_marks_and_the_index_follow_a_model(copy, seed):
     rng = random.Random(seed)
@@ -208,7 +207,6 @@ def test_a_revoked_message_that_kills_its_workers_becomes_a_dead_letter(copy):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
 def test_revoked_messages_wait_among_live_ones_until_the_activation(version):
     copy = QueueCopy(version=version)

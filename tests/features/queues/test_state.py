@@ -159,7 +159,6 @@ def test_dead_letters_are_bounded_revived_and_purged(copy, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_expired_and_finished_messages_leave_nothing_behind(copy):
     copy.put(b"stays", priority=1)
     copy.join("x", 1, ["r"])

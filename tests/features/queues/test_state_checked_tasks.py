@@ -112,7 +112,6 @@ def agree(members):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("version", [9, 10])
 def test_copies_with_other_bytes_for_equal_values_agree(version):
     members = shops(version)
@@ -122,7 +121,6 @@ def test_copies_with_other_bytes_for_equal_values_agree(version):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_state():
     for name in ("last_message", "last_broadcast", "clock_ns", "queued_bytes_max"):
         members = shops(9)
@@ -131,7 +129,6 @@ def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_task_gets_exactly_what_the_comparison_leaves_out():
     members = shops()
     members.call(Shop.add, "pot", True)
@@ -150,7 +147,6 @@ def test_a_task_gets_exactly_what_the_comparison_leaves_out():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_limit_between_the_sizes_of_two_bodies_has_one_effect(monkeypatch):
     members = shops()
     members.call(Shop.check_out)
@@ -199,7 +195,6 @@ def test_copies_agree_after_any_history_with_an_upgrade(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_activation_keeps_the_bodies_of_earlier_messages_and_reads_none():
     members = shops(9)
     for ending in (None, "dead"):
@@ -221,7 +216,6 @@ def test_the_activation_keeps_the_bodies_of_earlier_messages_and_reads_none():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
     members = shops(9)
     for _ in range(75):
@@ -233,7 +227,6 @@ def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_key_is_the_same_whether_or_not_python_knows_its_characters(monkeypatch):
     members = shops(9)
     number = members.call(Shop.check_out, 0, "é")
@@ -302,7 +295,6 @@ def test_a_member_warns_once_of_a_new_attribute_that_a_task_does_not_get(caplog)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_cluster_from_format_1_has_taken_what_its_snapshots_replaced(monkeypatch):
     class Name(str):
         __slots__ = ()
@@ -335,7 +327,6 @@ class Campaign(StateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("is_shared", [True, False])
 async def test_a_task_runs_whose_arguments_repeat_a_large_object(is_shared):
     node = Node(Campaign)

@@ -102,7 +102,6 @@ async def test_a_cancelled_wait_loses_nothing(caller):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_blocking_client_subscribes():
     def use():
         with Client(node) as client, client.subscribe("a") as values:

@@ -84,7 +84,6 @@ async def dead_letters(node, name):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_arguments_are_kept_exactly_from_every_caller():
     node, got = Node(Shop), []
 
@@ -244,7 +243,6 @@ async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_argumen
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "_LEAVE_SECONDS", 4)
     node, runs = Node(data_dir=tmp_path), []
@@ -263,7 +261,6 @@ async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_error_that_ends_the_node_counts_for_its_running_task(tmp_path):
     node = Node(data_dir=tmp_path)
     begun = asyncio.Event()
@@ -314,7 +311,6 @@ async def test_a_timeout_counts_while_its_task_goes_on_and_holds_the_message(nam
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 async def test_a_forked_child_of_a_task_outlasts_an_outage_only_with_messages():
     node = Node()
@@ -399,7 +395,6 @@ async def test_a_stop_does_not_return_the_message_of_a_thread_that_goes_on(monke
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_thread_that_succeeds_during_a_stop_is_not_repeated(tmp_path):
     node, begun, gate = Node(data_dir=tmp_path), threading.Event(), threading.Event()
 
@@ -536,7 +531,6 @@ def test_a_field_or_a_command_of_an_application_may_have_the_name_enqueue():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_no_task_begins_during_the_pause_after_a_crash():
     node = Node()
     times = []

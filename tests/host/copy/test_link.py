@@ -45,7 +45,6 @@ class Tables(StateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_copy_has_a_command_when_its_call_returns() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))
@@ -87,7 +86,6 @@ async def test_a_refusal_of_the_leader_is_not_tried_again(monkeypatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_calls_of_one_iteration_get_their_own_answers() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))
@@ -106,7 +104,6 @@ async def test_a_worker_that_asks_for_nothing_follows_the_changes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_command_whose_answer_is_lost_with_the_member_is_applied_once(
     tmp_path: Path,
 ) -> None:
@@ -199,7 +196,6 @@ async def test_a_command_waits_for_a_new_member_that_starts_empty() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_waiting_command_does_not_stop_a_member_of_another_program() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))

@@ -68,7 +68,6 @@ async def backup_of(node: Node[Any]) -> tuple[SnapshotMeta, bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_new_worker_loads_the_snapshot_and_the_log_behind_it() -> None:
     async with LinkedHost() as host:
         node = await host.start(Node(Notes, config=QUICK))
@@ -189,7 +188,6 @@ async def test_a_copy_that_differs_is_loaded_again(monkeypatch, caplog) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("has_snapshot", [False, True])
 async def test_a_copy_of_an_older_program_refuses_all_calls(has_snapshot: bool, caplog) -> None:
     async with LinkedHost() as host:
@@ -211,7 +209,6 @@ async def test_a_copy_of_an_older_program_refuses_all_calls(has_snapshot: bool, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("error", "cause"), [(MemoryError(), "for lack of memory"), (SystemExit(3), "(SystemExit: 3)")]
 )

@@ -36,7 +36,6 @@ async def stale_read(worker):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_worker_needs_no_quorum_if_its_member_has_caught_up(monkeypatch):
     async with WorkerNode(StateMachine) as worker:
         await worker.cache.set("token", "valid")
@@ -46,7 +45,6 @@ async def test_a_worker_needs_no_quorum_if_its_member_has_caught_up(monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_worker_needs_a_quorum_until_its_member_has_caught_up(monkeypatch):
     monkeypatch.setattr(Reads, "allows_stale_read", lambda _: False)
     async with WorkerNode(StateMachine) as worker:
@@ -58,7 +56,6 @@ async def test_a_worker_needs_a_quorum_until_its_member_has_caught_up(monkeypatc
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_worker_refuses_for_as_long_as_its_members_copy_is_withheld():
     async with WorkerNode(StateMachine) as worker:
         await worker.cache.set("token", "valid")

@@ -19,7 +19,6 @@ def test_the_pause_doubles_and_begins_anew_after_a_quiet_time():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @given(st.lists(st.floats(0, 3) | st.floats(0, 2000), min_size=5, max_size=20))
 def test_the_supervisor_never_gives_up_however_early_or_late_tasks_crash(run_times):
     crashes = Crashes()

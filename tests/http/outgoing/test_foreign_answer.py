@@ -133,7 +133,6 @@ async def test_a_client_does_not_blame_its_key_for_the_403_of_a_proxy(tmp_path, 
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_foreign_text_stays_one_short_line_without_the_query_of_a_redirect():
     rng = random.Random(29)
     for _ in range(200):

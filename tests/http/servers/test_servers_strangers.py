@@ -238,7 +238,6 @@ async def test_an_unusual_request_is_no_internal_error(data, status, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_client_that_reads_no_response_gets_no_further_one_until_it_does():
     requests = []
 

@@ -51,7 +51,6 @@ def dialogue(chance: random.Random) -> tuple[bytes, list[bytes]]:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @PROTOCOLS
 async def test_no_request_hides_in_a_body_or_is_lost(protocol: Any, caplog: Any) -> None:
     async with uvicorn_server(echo, protocol, log_config=None) as (port, _):

@@ -63,7 +63,6 @@ def internals_in(source):
 
 
 @pytest.mark.wide
-@pytest.mark.varying
 def test_no_module_outside_the_folder_uses_them():
     sources = {path: path.read_text("utf-8") for path in PACKAGE.rglob("*.py")}
     found = {

@@ -136,7 +136,6 @@ def test_a_struct_must_do_without_its_default():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_model_may_store_the_values_of_its_new_enum():
     state = Enum("State", {"NEW": "new"})
     config = pydantic.ConfigDict(use_enum_values=True)
@@ -160,7 +159,6 @@ def test_a_model_may_store_the_values_of_its_new_enum():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_limits_of_a_retyped_attribute_must_be_named_for_the_earlier_type():
     earlier = Annotated[int, pydantic.AfterValidator(abs)]
     unclear = stripping_model(Annotated[Decimal, pydantic.AfterValidator(abs), Was(int)])

@@ -9,7 +9,7 @@ from harness.state.typed_members import Members
 from rafthttp import StateMachine, Was, command
 from rafthttp.state.builtin.versions import AGES_SINCE
 
-pytestmark = [pytest.mark.slow, pytest.mark.varying]
+pytestmark = pytest.mark.slow
 
 Email = Annotated[
     Literal["email"], Was(Literal["mail"], convert=lambda _: "email", back=lambda _: "mail")

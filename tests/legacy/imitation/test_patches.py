@@ -16,7 +16,7 @@ from rafthttp.legacy.imitation import patches
 from rafthttp.legacy.imitation.patches import hold_patches, patch, release_patches
 from rafthttp.state.builtin.versions import AGES_SINCE
 
-pytestmark = [pytest.mark.slow, pytest.mark.varying]
+pytestmark = pytest.mark.slow
 
 EARLIER = "5 EUR EUR EUR"
 LATER = "Decimal('5') USD USD USD"

@@ -61,7 +61,6 @@ async def test_a_replay_that_differs_is_refused_and_changes_nothing(tmp_path, fi
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_changed_effect_shows_although_no_command_raises_or_returns(tmp_path):
     await crash_after(tmp_path, release(), ("open_accounts", 1), ("pay", 0, 30))
     assert "Shop.pay()" in await refusal_of(release(fee=3), tmp_path)
@@ -85,7 +84,6 @@ async def test_an_operator_can_accept_a_replay_once(tmp_path, monkeypatch, caplo
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("typed", ["yes", "1.5", "-3", "9" * 5000])
 async def test_a_malformed_acceptance_is_named(tmp_path, monkeypatch, typed):
     monkeypatch.setenv(ACCEPT, typed)
@@ -97,7 +95,6 @@ async def test_a_malformed_acceptance_is_named(tmp_path, monkeypatch, typed):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_renamed_exception_is_no_difference(tmp_path, caplog):
     await crash_after(tmp_path, release(), ("order", "a", 3), ("order", "a", 4))
     async with Node(release(refusal=KeyError), data_dir=tmp_path) as node:
@@ -106,7 +103,6 @@ async def test_a_renamed_exception_is_no_difference(tmp_path, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_another_result_alone_gives_a_warning(tmp_path, caplog):
     await crash_after(tmp_path, release(), ("order", "a", 3))
     async with Node(release(receipt=str), data_dir=tmp_path) as node:
@@ -115,7 +111,6 @@ async def test_another_result_alone_gives_a_warning(tmp_path, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_idle_member_stores_the_checkpoint_of_its_last_command(tmp_path):
     async with Node(release(), data_dir=tmp_path) as node:
         await call(node, "order", "a", 1)
@@ -130,7 +125,6 @@ async def test_an_idle_member_stores_the_checkpoint_of_its_last_command(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_recovery_checks_its_replay_too(tmp_path):
     await crash_after(tmp_path, release(), ("order", "large", 20))
 

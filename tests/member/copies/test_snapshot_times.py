@@ -22,7 +22,6 @@ from rafthttp.state.replica.snapshots import Snapshot
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
     acknowledged = []
 
@@ -58,7 +57,6 @@ async def test_a_sole_voter_applies_its_whole_log_before_its_last_snapshot(tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_node_that_ends_with_its_event_loop_takes_a_snapshot_too(tmp_path):
     async def serve(machine):
         node = Node(machine, data_dir=tmp_path)
@@ -71,7 +69,6 @@ def test_a_node_that_ends_with_its_event_loop_takes_a_snapshot_too(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_stop_keeps_its_time_limit_and_logs_the_missing_snapshot(
     tmp_path, monkeypatch, caplog
 ):
@@ -113,7 +110,6 @@ class OnlyMoreNotes(Notes):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_state_that_no_snapshot_can_keep_is_named_and_replayed(tmp_path, caplog):
     async with Node(Notes, data_dir=tmp_path) as node:
         await node.call(Notes.add_set)
@@ -124,7 +120,6 @@ async def test_a_state_that_no_snapshot_can_keep_is_named_and_replayed(tmp_path,
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_snapshot_follows_a_release(tmp_path, monkeypatch):
     compare_often(monkeypatch)
     async with Node(Notes, data_dir=tmp_path) as node:
@@ -135,7 +130,6 @@ async def test_a_snapshot_follows_a_release(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_change_gets_into_a_snapshot_by_time_and_an_idle_state_does_not(
     tmp_path, monkeypatch
 ):

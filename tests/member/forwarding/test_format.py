@@ -155,7 +155,6 @@ def test_a_malformed_request_is_refused(body: bytes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @given(st.binary(max_size=60))
 def test_arbitrary_bytes_are_decoded_or_refused(body: bytes) -> None:
     with contextlib.suppress(messages.ForwardFormatError):

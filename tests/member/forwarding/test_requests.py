@@ -163,7 +163,6 @@ async def test_without_sessions_an_answer_that_is_cut_off_comes_with_the_receipt
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -359,7 +358,6 @@ async def test_while_a_request_hangs_later_ones_get_a_new_session(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_command_may_have_the_full_size_and_look_like_an_envelope() -> None:
     for sessions in (False, True):
         async with cluster(1, sessions=sessions) as members:

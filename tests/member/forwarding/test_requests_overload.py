@@ -71,7 +71,6 @@ def test_a_member_sends_only_a_window_of_its_workers_commands_and_all_small_ones
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_during_an_election_only_a_window_of_commands_is_repeated():
     class Leaderless(Unanswered):
         async def attempt(self, envelope, timeout):

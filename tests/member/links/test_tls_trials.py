@@ -21,7 +21,7 @@ from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.support.supervisor import BackgroundTasks
 
-pytestmark = [pytest.mark.slow, pytest.mark.varying]
+pytestmark = pytest.mark.slow
 
 OLD = make_authority()
 NEW = make_authority()

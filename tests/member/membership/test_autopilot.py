@@ -343,7 +343,6 @@ async def test_a_staging_server_gets_its_vote_and_a_nonvoter_does_not() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_server_gets_its_vote_after_the_stabilization_time() -> None:
     async with cluster(1, replace(QUICK, server_stabilization_time=1.0)) as members:
         (n1,) = members.nodes
@@ -375,7 +374,6 @@ async def test_the_next_leader_goes_on_with_a_joining_server() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_only_the_leader_reports_health() -> None:
     async with cluster(2) as members:
         n1, n2 = members.nodes

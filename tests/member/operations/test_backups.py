@@ -99,7 +99,6 @@ async def test_one_backup_too_many_ends_the_oldest_and_a_stop_ends_all():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("op", ["snapshot", "backup"])
 async def test_a_web_server_that_stops_need_not_wait_for_a_snapshot(tmp_path, monkeypatch, op):
     begun = asyncio.Event()

@@ -112,7 +112,6 @@ async def test_a_stale_query_is_answered_at_once_also_without_a_quorum(tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_command_cannot_be_stale(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 1) as nodes:
         node = nodes.running[0]
@@ -231,7 +230,6 @@ async def test_a_stale_query_says_why_it_needs_a_leader_after_a_restart(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_no_stale_query_runs_while_a_snapshot_replaces_the_state(
     tmp_path, monkeypatch
 ) -> None:

@@ -69,7 +69,6 @@ async def silent_member(store):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("op", ["backup", "snapshot"])
 @in_virtual_time
 async def test_no_request_of_a_slow_backup_is_silent_for_long(op):

@@ -61,7 +61,6 @@ async def deploy(nodes, machine, *numbers):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_hold_from_before_the_first_start_delays_only_later_releases(tmp_path, capsys):
     assert cli.run(["release", "hold", "--data-dir", str(tmp_path)]) == 0
     assert "has no data yet" in capsys.readouterr().err

@@ -22,7 +22,6 @@ class Counter(StateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_each_block_has_a_fresh_state_and_touches_nothing_of_the_settings(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_MEMBERS", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
     node, threads = Node(Counter, data_dir=tmp_path / "data"), {*threading.enumerate()}
@@ -62,7 +61,6 @@ node = Node(Counter)
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_test_client_of_flask_starts_the_member_and_reaches_its_probes():
     app = flask.Flask(__name__)
     app.wsgi_app = node.wsgi(app.wsgi_app)

@@ -56,7 +56,6 @@ def test_a_file_that_changes_during_the_imports_may_have_been_missed(file):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_older_worker_never_brings_its_settings_back(file):
     born = time.time() + 10
     code = LoadedCode(hello(born), born + 2, [])

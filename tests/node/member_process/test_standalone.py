@@ -10,7 +10,6 @@ STATE_PACKAGES = ("rafthttp.features.", "rafthttp.state.sessions.")
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_replaced_state_leaves_no_cycles(tmp_path):
     async def restore():
         meta = await node.raft.snapshot()

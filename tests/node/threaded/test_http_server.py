@@ -72,7 +72,6 @@ def test_the_member_gets_only_its_paths_and_only_during_its_block():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("handler", [Pages, Guarded, OtherBuffers])
 def test_a_stream_outlasts_the_handler_that_has_accepted_it(handler, monkeypatch, capsys):
     value = bytes(range(256)) * 1024

@@ -394,7 +394,6 @@ async def test_a_probe_has_details_only_with_a_token(caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_probe_at_the_members_own_port_has_details_with_a_token(tmp_path):
     (tmp_path / "tokens").write_text(token := "t" * 32)
     address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -40,7 +40,6 @@ def client_of(app):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_mounted_sub_application_starts_its_node_and_its_jobs_once():
     node, outer, listener = Node(Count, path="/api/raft"), FastAPI(), loopback_listener()
     user, seen = contextvars.ContextVar("user", default=None), []
@@ -89,7 +88,6 @@ async def test_the_program_may_still_start_the_node_and_a_stop_is_final(caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_failed_start_is_logged_once_hidden_in_answers_and_tried_again(
     tmp_path, caplog, monkeypatch
 ):

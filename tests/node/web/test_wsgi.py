@@ -80,7 +80,6 @@ def put(port, body, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("wrap", [lambda app: app, Counting], ids=["direct", "wrapped"])
 def test_bodies_of_any_size_and_framing_reach_the_member(wrap):
     choices = random.Random(31)

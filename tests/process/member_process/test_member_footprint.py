@@ -6,7 +6,7 @@ import pytest
 
 from harness.pages import Terminal
 
-pytestmark = [pytest.mark.gate, pytest.mark.varying]
+pytestmark = pytest.mark.gate
 
 REPORT_AT_EXIT = """
 import atexit, gc, json, os, sys

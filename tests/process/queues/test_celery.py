@@ -26,11 +26,7 @@ from rafthttp.features.queues import calls
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 SHORT_LEASE = {"broker_transport_options": {"consumer_ttl": 2}}
-EVERY_POOL = [
-    *(pytest.param(pool, marks=pytest.mark.varying) for pool in ("prefork", "threads")),
-    "gevent",
-    "solo",
-]
+EVERY_POOL = ["prefork", "threads", "gevent", "solo"]
 TWO_DELIVERIES = {"broker_transport_options": {"deliveries_max": 2}}
 
 open_site = celery_sites.open_site
@@ -257,7 +253,6 @@ def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(ope
 
 
 @pytest.mark.gate
-@pytest.mark.varying
 @pytest.mark.parametrize("backend", ["disabled", "rpc://", "file://{}"])
 def test_a_dead_letter_is_reported_to_any_back_end_beside_the_loop(open_site, tmp_path, backend):
     site = open_site()
@@ -328,7 +323,6 @@ def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
 
 
 @pytest.mark.gate
-@pytest.mark.varying
 def test_a_damaged_message_is_a_dead_letter_and_ends_no_worker(open_site):
     site = open_site()
     bodies = {"no-json": "{", "no-triple": "[1]", "no-list": "7"}
@@ -362,7 +356,6 @@ def test_an_exit_fails_its_task_and_a_memory_error_counts_as_a_loss(open_site, p
 
 
 @pytest.mark.gate
-@pytest.mark.varying
 def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_site):
     site = open_site()
     with site.holding("running"):
@@ -430,7 +423,6 @@ def test_suspects_fill_the_pool_as_it_grows_and_are_not_prefetched(open_site, wa
     site.wait_for(held=3, waiting=3)
 
 
-@pytest.mark.varying
 def test_no_size_ends_a_worker_or_leaves_a_task_pending(open_site):
     site = open_site()
     app = site.app

@@ -22,7 +22,6 @@ def write_for(leader, seconds, gap_ms=10, rows=(1,)):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_throttled_follower_stalls_a_few_writes_and_is_barred_until_it_recovers(size):
     leader = Leader(B, C, size=size)

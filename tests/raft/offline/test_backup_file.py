@@ -117,7 +117,6 @@ def test_a_clock_that_is_behind_the_backup_restores_nothing() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("size", "count"), [(16 << 20, 1), (0, 32 << 10)])
 def test_extended_headers_without_end_are_refused_early(size: int, count: int) -> None:
     head = tarfile.TarInfo("name")

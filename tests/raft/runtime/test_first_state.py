@@ -528,7 +528,6 @@ async def replace_file(servers, name, text=""):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
 @pytest.mark.parametrize(("size", "commands"), [(1, 2), (3, 0), (3, 2)])
 @pytest.mark.parametrize(

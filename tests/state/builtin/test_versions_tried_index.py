@@ -12,7 +12,6 @@ from rafthttp.state.encoding.schema import PassedTrial
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_command_between_the_trial_and_the_activation_voids_it() -> None:
     members = Members(FirstShop, FirstShop)
     members.deploy(MarkedShop)

@@ -18,7 +18,7 @@ from rafthttp.raft.types import Log, LogType
 from rafthttp.state.checks.start import find_mistakes
 from rafthttp.testing.typed_replicas import Copy
 
-pytestmark = [pytest.mark.slow, pytest.mark.varying]
+pytestmark = pytest.mark.slow
 
 HELPERS = """
 import time

@@ -50,7 +50,6 @@ def test_both_releases_apply_the_same_log_of_0_12_until_the_activation():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_activation_migrates_and_drops_on_every_copy():
     members = second_release(AGES_SINCE - 1)  # only such a log lets the later class replay it
 
@@ -63,7 +62,6 @@ def test_the_activation_migrates_and_drops_on_every_copy():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_release_without_marks_runs_beside_the_one_with_them():
     members = second_release()
     marked = members.first
@@ -78,7 +76,6 @@ def test_the_release_without_marks_runs_beside_the_one_with_them():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("machine", [MarkedShop, CleanShop])
 def test_a_call_from_before_the_migration_is_refused_after_it(machine):
     members = first_release()
@@ -116,7 +113,6 @@ def test_data_that_need_a_deleted_migration_name_the_version_that_opens_them():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_migration_that_is_deleted_without_a_trace_is_refused():
     class Shop(StateMachine):
         version = 2
@@ -153,7 +149,6 @@ def test_a_refused_release_lists_all_faults_with_their_marks():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_name_can_be_given_to_another_field_with_another_type():
     class One(StateMachine):
         count: int = 0
@@ -213,7 +208,6 @@ def test_skipped_versions_run_their_migrations_in_order():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
     class One(StateMachine):
         prices: list[str]
@@ -247,7 +241,6 @@ def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_write_to_a_removed_field_raises_and_is_dropped():
     class One(StateMachine):
         notes: list[str]
@@ -274,7 +267,6 @@ def test_a_write_to_a_removed_field_raises_and_is_dropped():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_an_int_does_not_pass_for_the_float_that_has_replaced_it():
     class One(StateMachine):
         prices: list[int]
@@ -334,7 +326,6 @@ def test_a_typed_dictionary_may_have_an_empty_key():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
     class One(StateMachine):
         notes: list[str]
@@ -355,7 +346,6 @@ def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_program_without_the_migration_stops_before_its_activation():
     with pytest.raises(ReplicaFailedError, match="version 2 of FirstShop is active"):
         second_release().replayed(FirstShop)

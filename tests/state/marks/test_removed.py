@@ -150,7 +150,6 @@ def machines(request):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("count", [1, 40], ids=["rows", "columns"])
 def test_three_releases_keep_every_value(machines, count):
     first, marked, clean = machines
@@ -184,7 +183,6 @@ def test_three_releases_keep_every_value(machines, count):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_write_to_a_removed_attribute_raises(machines):
     first, marked, _ = machines
     members = Members(first, first)

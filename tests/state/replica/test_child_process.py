@@ -64,7 +64,6 @@ def thread_local(make):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("size", [0, 1, (3 << 20) + 1])
 def test_the_bytes_and_the_result_arrive(size):
     data = os.urandom(size)
@@ -72,7 +71,6 @@ def test_the_bytes_and_the_result_arrive(size):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_parent_keeps_its_collector_signals_and_descriptors():
     def observe():
         return gc.isenabled(), signal.pthread_sigmask(signal.SIG_BLOCK, ())
@@ -84,13 +82,11 @@ def test_the_parent_keeps_its_collector_signals_and_descriptors():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_child_is_the_first_to_be_killed_for_memory():
     assert run(lambda _: Path("/proc/self/oom_score_adj").read_text())[1] == "1000\n"
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_child_keeps_no_connection_open():
     ours, theirs = socket.socketpair()
     with ours, theirs, closing(ChildProcess(sleep_forever)):
@@ -100,7 +96,6 @@ def test_the_child_keeps_no_connection_open():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_finalizer_of_another_thread_cannot_use_a_connection_of_the_parent():
     ours, theirs = socket.socketpair()
     parent, finalized = os.getpid(), []
@@ -121,7 +116,6 @@ def test_a_finalizer_of_another_thread_cannot_use_a_connection_of_the_parent():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("mode", ["WAL", "DELETE"])
 def test_a_database_of_another_thread_keeps_its_files(tmp_path, mode):
     def connect():
@@ -149,13 +143,11 @@ print(ChildProcess(lambda _: "forked").copy_to(sys.stdout.buffer))
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_no_hook_of_a_c_library_runs_in_the_parent():
     assert Program.check_output([sys.executable, "-c", C_HOOK]) == b"forked\n"
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_no_signal_handler_runs_in_the_child():
     def signal_itself(_):
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -176,7 +168,6 @@ def test_the_child_may_be_reaped_by_the_system():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_child_dumps_no_core():
     with closing(ChildProcess(lambda _: Path("/proc/self/limits").read_text())) as child:
         assert re.search(r"Max core file size +0 +0 ", child.copy_to(io.BytesIO()))
@@ -198,7 +189,6 @@ def abort():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("end", "text"),
     [
@@ -218,7 +208,6 @@ def test_a_child_that_does_not_finish_is_an_error(monkeypatch, end, text):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_silent_child_that_computes_goes_on_until_the_sink_raises(monkeypatch):
     monkeypatch.setattr(child_process, "_IDLE_POLLS_MAX", 5)
     monkeypatch.setattr(child_process, "_POLL_MILLISECONDS", 10)
@@ -244,7 +233,6 @@ def test_the_work_of_another_thread_does_not_hide_a_stalled_first_thread(monkeyp
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_forgotten_child_is_killed_and_reaped():
     pid = ChildProcess(sleep_forever)._pid
     assert not Path(f"/proc/{pid}").exists()

@@ -123,7 +123,6 @@ def test_values_that_are_equal_but_behave_differently_differ(one, other):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_the_key_of_a_value_that_is_divided_is_compared():
     members = Members(Store, Store)
     for member, key in zip(members.members, "ab", strict=True):
@@ -132,7 +131,6 @@ def test_the_key_of_a_value_that_is_divided_is_compared():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_deletions_meanwhile_hide_no_item():
     members = Members(Store, Store)
     for member in members.members:
@@ -332,7 +330,6 @@ def test_a_difference_is_found_in_large_keys_texts_and_items(make):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_difference_is_found_in_an_object_that_only_the_leader_shares():
     members = Members(Store, Store)
     for member, first in zip(members.members, (GUEST, Item(8)), strict=True):
@@ -472,7 +469,6 @@ def test_a_large_ordered_dict_is_compared_at_both_ends(monkeypatch, make):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_a_key_whose_hash_has_changed_is_no_difference():
     members = Members(Store, Store)
     for member, first in zip(members.members, (-5, 0), strict=True):

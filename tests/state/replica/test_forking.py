@@ -109,7 +109,6 @@ async def bookings_after_restart(node, directory):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_small_state_is_captured_in_this_process(tmp_path, children):
     async with Node(Seats, data_dir=tmp_path) as node:
         await node.call(Seats.book, 0, 10)
@@ -118,7 +117,6 @@ async def test_a_small_state_is_captured_in_this_process(tmp_path, children):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_commands_go_on_and_the_snapshot_has_the_bytes_of_its_moment(
     tmp_path, children, monkeypatch
 ):
@@ -148,7 +146,6 @@ async def test_a_large_table_of_sessions_alone_is_a_large_state(tmp_path, childr
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
     tmp_path, children, monkeypatch, caplog
 ):
@@ -167,7 +164,6 @@ async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(
     ("fault", "text"),
     [
@@ -196,7 +192,6 @@ async def test_this_process_repeats_the_snapshot_of_a_failed_child(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, caplog):
     async with large_node(tmp_path) as node:
         monkeypatch.setattr(bare_fork, "_PLATFORM", "darwin")
@@ -206,7 +201,6 @@ async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, ca
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process(
     tmp_path, monkeypatch, caplog
 ):

@@ -173,7 +173,6 @@ def test_a_program_that_runs_gets_the_same_refusal():
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.interpreted
 @pytest.mark.parametrize("field", ["clock_ns", "shared_namespaces"])
 def test_a_field_that_a_later_library_has_changed_is_not_reported_as_damage(field):

@@ -53,7 +53,6 @@ async def test_another_type_is_refused_and_the_old_release_starts_again(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_rollback_is_refused_if_the_log_behind_the_snapshot_has_a_later_release(tmp_path):
     await double(release(int), tmp_path, takes_snapshot=True)
     await double(release(int, version=2), tmp_path)
@@ -94,7 +93,6 @@ async def test_callers_of_a_member_that_learns_of_the_other_type_later_see_the_c
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_unreadable_entry_stops_the_node_at_every_start_and_callers_see_it(tmp_path):
     shop = release(int)
     async with Node(shop, data_dir=tmp_path) as node:

@@ -166,7 +166,6 @@ def image(fsm: SessionFSM) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restart_restores_only_the_table_if_the_state_machine_keeps_its_state(
     tmp_path: Path,
 ) -> None:

@@ -233,7 +233,6 @@ async def open_receipts(caller, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @spoils_state
 async def test_each_command_is_applied_once_whatever_fails(caller, faults):
     choices = random.Random(2).choices
@@ -274,7 +273,6 @@ async def test_a_client_with_a_timeout_of_its_own_does_not_wait(caller, faults):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @spoils_state
 async def test_a_command_waits_only_while_its_lock_is_held(caller, faults, monkeypatch):
     async with open_receipts(caller) as shop, Node() as keeper, keeper.lock("till", ttl=600):

@@ -11,8 +11,6 @@ from harness.state.value_samples import MAKERS, made_from
 from rafthttp import StateMachine
 from rafthttp.state.views.copies import copy_of
 
-pytestmark = pytest.mark.varying
-
 TABLE = Store._define().table
 
 

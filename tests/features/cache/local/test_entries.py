@@ -58,7 +58,6 @@ def test_a_change_names_its_keys_in_any_envelope(size):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_other_entries():
     share = entry_of(ClusterState.share_cache, ["n"])
     assert is_share(share)

@@ -37,7 +37,6 @@ def metrics(node):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("kind", [Node, WorkerNode] if sys.platform == "linux" else [Node])
 async def test_each_kind_of_write_is_seen_by_the_next_read(kind, tmp_path):
     async with kind(Empty, data_dir=tmp_path) as node:
@@ -63,7 +62,6 @@ async def test_each_kind_of_write_is_seen_by_the_next_read(kind, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_clients_read_the_table_and_the_metrics_count_each_read(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node, AsyncClient(node) as on_loop:
         await local(node).set("k", 1)
@@ -81,7 +79,6 @@ async def test_clients_read_the_table_and_the_metrics_count_each_read(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_hit_lets_other_tasks_run(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await warm(node, "k")
@@ -92,7 +89,6 @@ async def test_a_hit_lets_other_tasks_run(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path, monkeypatch):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set_many(dict.fromkeys("ab", bytes(600_000)))
@@ -122,7 +118,6 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_namespace_beyond_the_limit_is_read_as_usual_and_named(
     tmp_path, monkeypatch, caplog
 ):
@@ -135,7 +130,6 @@ async def test_a_namespace_beyond_the_limit_is_read_as_usual_and_named(
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_an_evicted_key_leaves_the_table_alone(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         cache = local(node, size_max=500)
@@ -147,7 +141,6 @@ async def test_an_evicted_key_leaves_the_table_alone(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restore_and_a_withheld_copy_empty_the_table(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set("k", "saved")
@@ -167,7 +160,6 @@ async def test_a_restore_and_a_withheld_copy_empty_the_table(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_without_a_local_read_nothing_is_shared(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set("k", 1)

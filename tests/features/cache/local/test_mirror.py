@@ -57,7 +57,6 @@ def added(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_write_to_a_shared_namespace_is_in_the_table_when_it_returns(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -70,7 +69,6 @@ async def test_a_write_to_a_shared_namespace_is_in_the_table_when_it_returns(tmp
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_new_table_is_loaded_in_steps_from_the_newest_key_on(tmp_path, added):
     async with Node(Empty, data_dir=tmp_path) as node:
         await node.cache.namespace("n").set_many(dict.fromkeys(KEYS, 1))
@@ -84,7 +82,6 @@ async def test_a_new_table_is_loaded_in_steps_from_the_newest_key_on(tmp_path, a
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_load_ends_although_writes_never_pause(tmp_path, monkeypatch):
     monkeypatch.setattr(mirror, "_WRITES_COST", 0)
     async with Node(Empty, data_dir=tmp_path) as node, asyncio.TaskGroup() as group:
@@ -103,7 +100,6 @@ async def test_a_load_ends_although_writes_never_pause(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_the_rest_of_a_burst_of_writes_is_loaded_afterwards(tmp_path, added):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -139,7 +135,6 @@ async def test_an_expired_key_frees_its_room(tmp_path, added):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restored_state_is_loaded_and_mirrored(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -154,7 +149,6 @@ async def test_a_restored_state_is_loaded_and_mirrored(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_restarted_member_loads_before_its_first_reader(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await load(node, "n")
@@ -163,7 +157,6 @@ async def test_a_restarted_member_loads_before_its_first_reader(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 async def test_a_table_without_a_reader_is_freed_until_one_comes(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper, "_FIRST_READER_SECONDS", 0)
     async with Node(Empty, data_dir=tmp_path) as node:
@@ -175,7 +168,6 @@ async def test_a_table_without_a_reader_is_freed_until_one_comes(tmp_path, monke
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize(("count", "size"), [(200, 5000), (100, 10_000), (1, 1_000_000)])
 async def test_one_miss_adds_a_whole_read_of_a_megabyte(tmp_path, monkeypatch, count, size):
     monkeypatch.setattr(mirror, "boot_ns", lambda: 0)

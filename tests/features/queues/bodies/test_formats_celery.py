@@ -33,7 +33,6 @@ def send(member):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "msgpack", "pickle"])
 def test_every_serializer_and_compression_gives_the_same_text(send, serializer):
     kwargs = {"tokens": ["a']", HIDDEN], "n": 1}
@@ -44,7 +43,6 @@ def test_every_serializer_and_compression_gives_the_same_text(send, serializer):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 def test_what_the_sender_has_hidden_stays_hidden(send, serializer):
     options = {"argsrepr": "(ada, <card>)", "kwargsrepr": "<more>", "serializer": serializer}
@@ -54,7 +52,6 @@ def test_what_the_sender_has_hidden_stays_hidden(send, serializer):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 def test_quotes_and_backslashes_in_a_secret_uncover_nothing(send, serializer):
     for secret in ("zq\\", "zq', zq", "zq\\' zq", b"zq' zq", "zq" * 900):
@@ -63,7 +60,6 @@ def test_quotes_and_backslashes_in_a_secret_uncover_nothing(send, serializer):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_protocol_1_has_the_task_in_the_body(send):
     message = send(("ada",), {"password": HIDDEN}, protocol=1, compression="gzip")
     assert describe_message(QUEUE, message) == ("shop.mail", "('ada', password=***)", MASKED_ERROR)
@@ -81,7 +77,6 @@ def test_nothing_is_unpickled(send, tmp_path, protocol):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 def test_only_the_class_of_the_error_is_shown_beside_unknown_arguments(send):
     message = send(("ada",), compression="gzip")
     cut = replace(message, body=message.body[:200])

@@ -153,7 +153,6 @@ async def until_received(leader):
 
 
 @pytest.mark.slow
-@pytest.mark.varying
 @pytest.mark.parametrize("is_voter", [False, True])
 async def test_each_request_brings_one_snapshot_and_skips_no_command(is_voter):
     rng = random.Random(1)

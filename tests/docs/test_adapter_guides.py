@@ -2,7 +2,6 @@
 
 import re
 
-import django
 import pytest
 
 from harness.pages import Reader, assert_shows, block, follow, inline
@@ -121,10 +120,6 @@ def test_a_django_task_runs_in_a_worker_and_passes_its_test():
         reader.run(block(TASKS, "--listen 127.0.0.1"))
         reader.enter(inline(TASKS, "django-admin startproject"))
         reader.append("shop/settings.py", block(TASKS, "TASKS"))
-        if django.VERSION < (6,):
-            reader.enter(f"pip install '{inline(TASKS, 'django-tasks')}'")
-            reader.append("shop/settings.py", 'INSTALLED_APPS += ["django_tasks"]')
-            reader.replace["django.tasks"] = "django_tasks"
         reader.save("shop/tasks.py", block(TASKS, "@task"))
         reader.run(block(TASKS, "rafthttp_worker"))
         shell = inline(TASKS, "python manage.py shell")

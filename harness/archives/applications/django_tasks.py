@@ -3,16 +3,11 @@
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
-import django
 from django.core.cache import cache
+from django.tasks import task, task_backends
 
 from harness.waiting import wait_until
 from rafthttp.contrib.django.tasks_worker import DjangoWorker
-
-if django.VERSION >= (6, 0):
-    from django.tasks import task, task_backends
-else:
-    from django_tasks import task, task_backends
 
 HALVES = ("first", "second")
 

@@ -14,6 +14,8 @@ import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
+from django.tasks import base, signals, task_backends
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 
 from harness.faults.thread_limit import refuse_threads
@@ -35,7 +37,6 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
 from rafthttp.contrib.django.management.commands.rafthttp_worker import Command
-from rafthttp.contrib.django.tasks_api import TaskResultDoesNotExist, base, signals, task_backends
 from rafthttp.contrib.django.tasks_worker import DjangoWorker
 from rafthttp.features.queues import calls, consumer
 from rafthttp.raft.support.log_limit import LogLimit
@@ -572,7 +573,7 @@ def test_the_command_refuses_a_bad_argument(argument, text):
 
 @pytest.mark.slow
 def test_the_cache_needs_no_tasks():
-    code = "import sys; from rafthttp.contrib.django import *; print(*sys.modules)"
+    code = "import sys; from rafthttp.contrib.django import Cache; print(*sys.modules)"
     loaded = set(Program.check_output([sys.executable, "-c", code], text=True).split())
     assert "rafthttp.contrib.django.backend" in loaded
-    assert loaded.isdisjoint({"django.tasks", "django_tasks"})
+    assert "django.tasks" not in loaded

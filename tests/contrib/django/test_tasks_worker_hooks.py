@@ -11,7 +11,7 @@ CHORES = """
 from contextvars import ContextVar
 import sentry_sdk
 from django.core.cache import cache, caches
-from rafthttp.contrib.django.tasks_api import base, task_backends
+from django.tasks import base, task_backends
 
 tenant = ContextVar("tenant", default=None)
 used_backends = []
@@ -39,7 +39,6 @@ from django.conf import settings
 
 settings.configure(
     SECRET_KEY="for this test",
-    INSTALLED_APPS=[] if django.VERSION >= (6,) else ["django_tasks"],
     TASKS=dict.fromkeys(["default", "other"], {"BACKEND": "rafthttp.contrib.django.Tasks"}),
     CACHES={
         "broken": {"BACKEND": "no.Such"},
@@ -49,7 +48,7 @@ settings.configure(
 django.setup()
 
 import chores
-from rafthttp.contrib.django.tasks_api import signals, task_backends
+from django.tasks import signals, task_backends
 from rafthttp.contrib.django.tasks_worker import DjangoWorker
 
 backend = task_backends["default"]

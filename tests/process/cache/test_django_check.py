@@ -69,7 +69,7 @@ def run_without_keys(directory, *command):
         directory,
         {"LOCATION": url, "OPTIONS": {"KEY_FILE": "cache.key"}},
         command,
-        INSTALLED_APPS=["channels", "django_tasks", "rafthttp.contrib.django"],
+        INSTALLED_APPS=["channels", "rafthttp.contrib.django"],
         DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
         ASGI_APPLICATION="channels.consumer.AsyncConsumer",
         CHANNEL_LAYERS={"default": {"BACKEND": "rafthttp.contrib.channels.Layer", "CONFIG": layer}},

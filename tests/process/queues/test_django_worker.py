@@ -24,7 +24,7 @@ TASKS = {"default": {"BACKEND": "rafthttp.contrib.django.Tasks"}}
 TASKS = """
 from pathlib import Path
 from harness.waiting import wait_until
-from rafthttp.contrib.django.tasks_api import base
+from django.tasks import base
 
 @base.task
 def held(name):

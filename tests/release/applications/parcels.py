@@ -7,13 +7,9 @@ from pathlib import Path
 import django
 from celery import Celery
 from django.conf import settings
+from django.tasks import task
 
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
-
-if django.VERSION >= (6, 0):
-    from django.tasks import task
-else:
-    from django_tasks import task
 
 DIRECTORY = Path(os.environ["PARCELS"])
 TIMEOUT = 60

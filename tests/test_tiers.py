@@ -17,7 +17,7 @@ from harness.processes.program import Program
 
 ROOT = Path(__file__).parents[1]
 TEST_FILES = set(ROOT.glob("tests/**/test_*.py"))
-NO_SUBJECTS = {"mutants", "versions", "compiled", "site", "systems", "models"}
+NO_SUBJECTS = {"mutants", "compiled", "site", "systems", "models"}
 
 
 def dry_run(*arguments):
@@ -109,7 +109,7 @@ def test_any_markers_in_any_folder_choose_exactly_one_tier(tmp_path):
         "gate": pytest_arguments("test-cheap"),
         "wide": ["-m", marker_expression(pytest_arguments("wide-hosts"))],
         "mutants": ["-m", marker_expression(pytest_arguments("wide-mutants"))],
-        "soak": ["-m", marker_expression(pytest_arguments("soak-tests"))],
+        "soak": ["-m", marker_expression(pytest_arguments("soak-tests-rest"))],
     }
     tiers = {}
     for tier, arguments in selections.items():
@@ -129,22 +129,6 @@ def test_any_markers_in_any_folder_choose_exactly_one_tier(tmp_path):
     assert tiers["raft", "wide"] == tiers["process", "unmarked"] == "wide"
     assert tiers["raft", "slow_mutant"] == "mutants"
     assert tiers["process", "gate_soak"] == "soak"
-
-
-@pytest.mark.slow
-def test_other_versions_collect_the_varying_tests_of_clusters():
-    (options,) = re.findall(r"(?m)^\S+ -m pytest (.*)", dry_run("wide-oldest").stdout)
-    expanded = Program.check_output(["sh", "-c", f"echo {options}"], cwd=ROOT, text=True)
-    in_clusters = chosen_files(expanded.split()) & files_in(["tests/process"])
-    assert ROOT / "tests/process/queues/test_celery.py" in in_clusters
-    assert all(b"varying" in path.read_bytes() for path in in_clusters)
-
-
-def test_the_help_names_each_tier():
-    text = Program.check_output(["make", "help"], cwd=ROOT, text=True)
-    assert {"test", "test-cheap", "test-journeys", "wide", "soak"} <= set(
-        re.findall(r"(?m)^\S+", text)
-    )
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, macos-15]
-        python: ['3.11', '3.12', '3.13', '3.14', '3.15']
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -25,8 +24,8 @@ jobs:
       - run: sh .github/fetch-previous-release.sh
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
-      - run: make test ALSO=varying
+          python-version: '3.15'
+      - run: make test
 
   windows:
     runs-on: windows-2025
@@ -35,9 +34,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: '3.11'
-      - run: python -m pip install --upgrade --constraint constraints.txt pip
-      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt ".[server,dev,cachelib,celery,channels,django]" fastapi flask flask-caching django-tasks pytest pytest-timeout
+          python-version: '3.15'
+      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt ".[server,dev,cachelib,celery,channels,django]" fastapi flask flask-caching pytest pytest-timeout
       - run: python -m pytest tests/systems/windows
 
   gate:
@@ -56,7 +54,6 @@ jobs:
           - wide networks
           - wide operators
           - wide mutants
-          - wide versions
           - wide compiled
           - wide site
           - wide systems
@@ -69,7 +66,10 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5
-      - run: pipx run build  # the source distribution and the pure wheel
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.15'
+      - run: pipx run --python python3.15 build  # the source distribution and the pure wheel
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: test -f "dist/raft_http-${GITHUB_REF_NAME#v}.tar.gz"

@@ -11,10 +11,6 @@ permissions:
 
 jobs:
   quick:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ['3.11', '3.12', '3.13', '3.14', '3.15']
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -22,5 +18,5 @@ jobs:
       - run: sh .github/fetch-previous-release.sh
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
-      - run: make test-newest ALSO=varying
+          python-version: '3.15'
+      - run: make test-newest

@@ -1,6 +1,6 @@
 """Plant bugs into the product, and check that the tests and simulators find them.
 
-    make mutants  # runs the tests with the marker `mutant`
+    make wide PART=mutants  # runs the slow tests with the marker `mutant`
 
 A checker that does not find a planted bug proves nothing. Each mutant breaks one rule while it is
 planted, and names everything that must detect it: seeds of a simulator, a scripted dialogue of

@@ -15,7 +15,7 @@ PERFORMANCE = "docs/performance.md"
 RESULTS = "bench/results.md"
 CELERY = "docs/redis/celery.md"
 NOT_RUN = {
-    "python3 -m venv .venv-demo": "test_install_page.py types it, with the real pip",
+    "python3.15 -m venv .venv-demo": "test_install_page.py types it, with the real pip",
     "source .venv-demo/bin/activate": "the same",
     "make test": "the suite cannot run itself",
     "make docs": "it downloads the site's tools, as `make wide PART=site` does",

@@ -1,4 +1,4 @@
-"""`make mutants` runs a test for each planted bug and each checker that the bug names."""
+"""There is a test for each planted bug and each checker that the bug names."""
 
 import sys
 

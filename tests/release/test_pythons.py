@@ -1,31 +1,23 @@
-"""Supported Pythons are found or installed, and CI tests the oldest and the newest versions."""
+"""Other builds of Python are found or installed, and all files require the same Python."""
 
-import re
-import sys
+import os
+import shutil
 import tomllib
 
 import pytest
 
+from harness.processes.program import Program
 from tools import pythons
-from tools.pythons import (
-    ROOT,
-    SUPPORTED,
-    THIS_VERSION,
-    find_optimized,
-    find_or_install,
-    find_pythons,
-)
+from tools.pythons import ROOT, VERSION, find_or_install
 
-OTHER, *MISSING = (one for one in SUPPORTED if one != THIS_VERSION)
-AS_OTHER = f"echo cpython-3{OTHER[2:]}"
+OTHER = "3.11"
+AS_OTHER = "echo cpython-311"
 
 
 @pytest.fixture
 def home(tmp_path, monkeypatch):
-    """Make a directory the repository and the home of a user whose PATH is its `bin`."""
-    monkeypatch.setenv("HOME", str(tmp_path))
+    """Make a directory the repository, and its `bin` the PATH."""
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
-    monkeypatch.delenv("PYENV_ROOT", raising=False)
     monkeypatch.setattr(pythons, "ROOT", tmp_path)
     return tmp_path
 
@@ -37,73 +29,57 @@ def script(path, lines):
     return path
 
 
-def test_a_python_of_pyenv_is_found_behind_a_broken_shim_and_missing_ones_are_named(home, capfd):
-    shim = script(home / "bin" / f"python{OTHER}", "exit 127")
-    installed = script(home / ".pyenv" / "versions" / f"{OTHER}.1" / "bin" / shim.name, AS_OTHER)
-    assert find_pythons() == {THIS_VERSION: sys.executable, OTHER: str(installed)}
-    assert capfd.readouterr().err == (
-        f"supported, but not found here: CPython {', '.join(MISSING)}\n"
-    )
+def test_a_python_in_the_path_is_used(home):
+    installed = script(home / "bin" / f"python{OTHER}", AS_OTHER)
     assert find_or_install(OTHER) == str(installed)
 
 
 def test_a_missing_python_is_installed_from_conda_forge_once(home, capfd):
+    script(home / "bin" / f"python{OTHER}", "exit 127")  # as pyenv's is, unless it is selected
     prefix = home / "build" / f"python-{OTHER}"
     package = script(home / "package" / "bin" / f"python{OTHER}", AS_OTHER)
     install = f"echo \"$@\"; mkdir -p '{prefix.parent}'; cp -R '{home}/package' '{prefix}'"
     script(home / "bin" / "micromamba", install)
     for _ in range(2):
         assert find_or_install(OTHER) == str(prefix / "bin" / package.name)
-    output = capfd.readouterr()
-    assert output.out == "", "scripts read the path from stdout"
-    assert output.err.count(f"{prefix} --override-channels -c conda-forge python={OTHER}\n") == 1
+    errors = capfd.readouterr().err
+    assert errors.count(f"{prefix} --override-channels -c conda-forge python={OTHER}\n") == 1
 
 
 def test_a_missing_python_is_an_error_without_micromamba(home):
-    with pytest.raises(SystemExit, match=f"CPython {OTHER} is needed.*or install micromamba"):
+    with pytest.raises(
+        FileNotFoundError, match=f"CPython {OTHER} is needed.*or install micromamba"
+    ):
         find_or_install(OTHER)
 
 
-@pytest.mark.parametrize("code", [0, 1])
-def test_an_installation_that_leaves_no_python_is_an_error(home, code):
-    script(home / "bin" / "micromamba", f"exit {code}")
-    with pytest.raises(SystemExit, match=f"did not install a working CPython {OTHER}"):
-        find_or_install(OTHER)
+def test_a_build_that_conda_forge_lacks_is_named(home):
+    script(home / "bin" / "micromamba", "exit 1")
+    with pytest.raises(FileNotFoundError, match=r"CPython 3\.15t is needed"):
+        find_or_install("3.15t")
 
 
-@pytest.mark.parametrize(
-    ("options", "has_micromamba", "is_replaced"),
-    [
-        ("'--enable-shared'", True, True),
-        ("'--enable-shared'", False, False),
-        ("'--enable-optimizations' '--with-lto'", True, False),
-    ],
-)
-def test_a_python_without_optimization_is_replaced_by_that_of_conda_forge(
-    home, monkeypatch, options, has_micromamba, is_replaced
-):
-    monkeypatch.setattr(pythons.sysconfig, "get_config_var", {"CONFIG_ARGS": options}.get)
-    prefix = home / "build" / f"python-{THIS_VERSION}"
-    name = f"python{THIS_VERSION}"
-    script(home / "package" / "bin" / name, f"echo cpython-3{THIS_VERSION[2:]}")
-    if has_micromamba:
-        install = f"mkdir -p '{prefix.parent}'; mv '{home}/package' '{prefix}'"  # works only once
-        script(home / "bin" / "micromamba", install)
-    for _ in range(2):
-        assert find_optimized() == (str(prefix / "bin" / name) if is_replaced else sys.executable)
-
-
-def test_ci_requests_the_oldest_and_the_newest_python():
-    def requested(name):
-        return re.findall(r"tools\.pythons ([\d.]+)", (ROOT / name).read_text("utf-8"))
-
-    assert requested(".ci/run") == [SUPPORTED[-1]]
-    assert requested("Makefile") == [SUPPORTED[0]]
-    makefile = (ROOT / "Makefile").read_text("utf-8")
-    assert f"for version in {SUPPORTED[0]} {SUPPORTED[-1]};" in makefile
-
-
-def test_every_supported_python_is_tested_and_gets_wheels_in_the_hosted_workflow() -> None:
+def test_the_package_and_its_wheels_are_for_the_python_of_the_checks():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-    assert settings["tool"]["cibuildwheel"]["build"] == [f"cp3{one[2:]}-*" for one in SUPPORTED]
-    assert f"python: {SUPPORTED}" in (ROOT / ".github/workflows/ci.yml").read_text("utf-8")
+    assert settings["project"]["requires-python"] == f">={VERSION}"
+    assert settings["tool"]["cibuildwheel"]["build"] == [f"cp{VERSION.replace('.', '')}-*"]
+
+
+@pytest.mark.parametrize("target", ["run", "test"])
+def test_with_an_older_python_make_says_in_one_line_how_to_get_this_one(target, tmp_path):
+    for directory in ("src", "tests"):
+        (tmp_path / directory).mkdir()
+    for name in ("Makefile", "tests/tiers.mk", "pyproject.toml", "constraints.txt"):
+        shutil.copy(ROOT / name, tmp_path / name)
+    script(tmp_path / "bin" / f"python{VERSION}", "exit 127")
+    script(tmp_path / "bin" / "python3", "exit 1")  # it fails the check of its version
+    done = Program.run(
+        ["make", target],
+        cwd=tmp_path,
+        env={"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}"},
+        capture_output=True,
+        text=True,
+    )
+    (advice,) = (line for line in done.stderr.splitlines() if not line.startswith("make: ***"))
+    assert f"uv python install {VERSION}" in advice
+    assert (done.returncode, done.stdout, (tmp_path / ".venv").exists()) == (2, "", False)

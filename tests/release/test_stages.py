@@ -1,6 +1,6 @@
-"""`.ci/run` runs the gate, one stage or one part, and hides no failure.
+"""`.ci/run` runs the gate or one part, and hides no failure.
 
-The script runs in a copy, where make, apt-get and Python are programs that only record their call.
+The script runs in a copy, where make, apt-get, Go and Python only record their calls.
 """
 
 import re
@@ -11,33 +11,14 @@ import pytest
 from harness.processes.program import Program
 from tools.pythons import ROOT
 
-GATE = {
-    "quick": "make test",
-    "verify": "make verify",
-    "types": "make test-types",
-    "cheap": "make test-cheap",
-    "journeys": "make test-journeys",
-    "state": "make test PYTHON=python3.15",
-}
-CALLS = GATE | {
-    "site": "make test-site",
-    "oldest": "make wide-oldest",
-    "pythons": "make wide-pythons",
-    "slow": "make test-all",
-    "compiled": "make wide-compiled",
-}
-WITH_CLUSTERS = ("cheap", "journeys", "slow")
+GATE = [f"make {name}" for name in ("test", "verify", "test-types", "test-cheap", "test-journeys")]
 _RECORDER = """#!/bin/sh
 call="${0##*/} $*"
-call="${call% TESTS=*}"
 echo "$call" >>calls
 case "$call" in
     "$FAILING") exit 1 ;;
     "$NOISY") echo "Exception ignored in a thread" ;;
-    *wide-parts) echo "the wide parts" ;;
     "go env GOVERSION") echo go1.27.5 ;;
-    *"tools.pythons optimized") echo python3 ;;
-    *tools.pythons*) echo "python$3" ;;
 esac
 """
 
@@ -47,11 +28,12 @@ def ci_run(tmp_path):
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     programs = tmp_path / "bin"
     programs.mkdir()
-    for name in ("make", "go", "apt-get", "sudo", "python3", "python3.11", "python3.15"):
+    for name in ("make", "go", "apt-get", "sudo", "python"):
         (programs / name).write_text(_RECORDER)
         (programs / name).chmod(0o755)
-    for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "rm", "sort", "tee"):
+    for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "tee"):
         (programs / name).symlink_to(shutil.which(name))
+    (tmp_path / ".venv").symlink_to(tmp_path)
     calls = tmp_path / "calls"
 
     def run(*arguments, **variables):
@@ -69,26 +51,13 @@ def ci_run(tmp_path):
 
 
 def stages_in(calls):
-    return [stage for stage, call in CALLS.items() if call in calls]
+    return [call for call in calls if call in GATE]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("stage", CALLS)
-def test_one_stage_runs_alone_and_installs_only_what_it_needs(stage, ci_run):
-    done, calls = ci_run(stage)
-    assert (done.returncode, stages_in(calls)) == (0, [stage])
-    uses_chromium = stage in (*WITH_CLUSTERS, "site")
-    needs_chromium = uses_chromium and not shutil.which("chromium", path="/usr/sbin")
-    assert any("chromium" in call for call in calls) == needs_chromium
-    assert ("go env GOVERSION" in calls) == (stage in ("verify", *WITH_CLUSTERS))
-    done, _ = ci_run(stage, FAILING=CALLS[stage])
-    assert done.returncode == 1
-
-
-def test_without_an_argument_the_gate_runs_and_ends_with_the_wide_parts(ci_run):
+def test_without_an_argument_the_gate_runs_after_its_installation(ci_run):
     done, calls = ci_run()
-    assert (done.returncode, stages_in(calls)) == (0, list(GATE))
-    assert done.stdout.endswith("\nthe wide parts\n")
+    assert (done.returncode, calls[-len(GATE) :]) == (0, GATE)
+    assert any("apt-get install" in call and " chromium" in call for call in calls)
 
 
 @pytest.mark.parametrize("tier", ["wide", "soak"])
@@ -107,25 +76,20 @@ def test_only_the_models_need_spin(part, ci_run):
 
 
 @pytest.mark.parametrize(
-    ("fault", "failed"),
-    [
-        ({"FAILING": "make verify"}, "verify"),
-        ({"FAILING": "make --silent --jobs 2 wide-parts"}, "count of the wide tests"),
-        ({"NOISY": "make test"}, "quick"),
-        ({"NOISY": "make test-cheap"}, "cheap"),
-    ],
+    ("fault", "stage"),
+    [("FAILING", "make test"), ("FAILING", "make verify"), ("NOISY", "make test-cheap")],
 )
-def test_a_failure_is_listed_and_the_later_stages_still_run(fault, failed, ci_run):
-    done, calls = ci_run(**fault)
-    assert (done.returncode, stages_in(calls)) == (1, list(GATE))
-    assert re.findall(r"^FAILED.* s  (.+)", done.stdout, re.MULTILINE) == [failed]
+def test_a_failure_is_listed_and_the_later_stages_still_run(fault, stage, ci_run):
+    done, calls = ci_run(**{fault: stage})
+    assert (done.returncode, stages_in(calls)) == (1, GATE)
+    assert re.findall(r"^FAILED.* s  (.+)", done.stdout, re.MULTILINE) == [stage]
 
 
 @pytest.mark.parametrize("arguments", [["fast"], [""], ["quick", "slow"], ["wide"]])
-def test_an_unknown_stage_installs_nothing_and_lists_the_stages(arguments, ci_run):
+def test_unknown_arguments_install_nothing(arguments, ci_run):
     done, calls = ci_run(*arguments)
     assert (done.returncode, calls) == (2, [])
-    assert f"The stages are: {' '.join(CALLS)}." in done.stderr
+    assert done.stderr.startswith("usage:")
 
 
 def test_the_workflow_runs_the_gate():

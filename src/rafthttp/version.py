@@ -10,5 +10,5 @@ VERSION: Final = "0.14.0"
 USER_AGENT: Final = f"raft-http/{VERSION}"
 """Tells a member the release of each client, administrator and other member."""
 
-PREVIOUS_RELEASE: Final = (0, 12)
+PREVIOUS_RELEASE: Final = (0, 13)
 """Only this release may share a cluster with this one. Its `ClusterState` is `OLDEST_SERVED`."""

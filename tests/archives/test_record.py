@@ -9,7 +9,7 @@ from harness.archives.folder import open_archive
 from harness.archives.scenes import SCENES
 from harness.releases.library import PREVIOUS_NUMBER, ROOT
 
-EARLIER = ("0.1", "0.2", "0.3", "0.6", "0.7", "0.8", "0.9", "0.10", "0.11", "0.12")
+EARLIER = ("0.1", "0.2", "0.3", "0.6", "0.7", "0.8", "0.9", "0.10", "0.11", "0.12", "0.13")
 
 
 def test_each_release_has_archives():

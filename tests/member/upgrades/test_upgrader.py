@@ -50,17 +50,17 @@ class NextShop(Shop):
 
 @contextmanager
 def earlier_release():
-    """Let the members that start in the block have version 17, and call themselves 0.11."""
+    """Let the members that start in the block have version 18, and call themselves 0.12."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ClusterState, "version", OLDEST_SERVED - 1)
         patch.setattr(active_rules, "OLDEST_SERVED", 0)
-        patch.setattr(own_report, "VERSION", "0.11.0")
+        patch.setattr(own_report, "VERSION", "0.12.0")
         yield
 
 
 @pytest.fixture
 def unrecorded_source(monkeypatch):
-    """0.11 has recorded no source, so the override in `NextShop` counts as no edit."""
+    """0.12 has recorded no source, so the override in `NextShop` counts as no edit."""
     monkeypatch.setattr(Definition, "command_pieces", [])
 
 
@@ -124,7 +124,7 @@ async def test_a_member_refuses_to_start_beside_an_earlier_one_and_can_go_back(t
             assert await nodes.running[0].call(Shop.order, "milk") == 2
         before = read_data(data_dirs(tmp_path)[2])
         node = nodes.create(2)
-        with pytest.raises(ReplicaFailedError, match=rf"which runs raft-http 0\.11\.0.*{STEPS}"):
+        with pytest.raises(ReplicaFailedError, match=rf"which runs raft-http 0\.12\.0.*{STEPS}"):
             await node.start()
         assert read_data(data_dirs(tmp_path)[2]) == before
 
@@ -137,7 +137,7 @@ async def test_a_member_stops_if_earlier_ones_start_after_it(tmp_path, caplog):
     async with stopped_members(tmp_path) as nodes:
         upgraded = await nodes.start(2)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(own_report, "VERSION", "0.11.0")
+            patch.setattr(own_report, "VERSION", "0.12.0")
             patch.setattr("rafthttp.member.assembly.refuse_at_start", lambda *_: asyncio.sleep(0))
             patch.setattr("rafthttp.member.agreement.Upgrader", IdleUpgrader)
             await asyncio.gather(nodes.start(0), nodes.start(1))
@@ -175,7 +175,7 @@ OTHER = Peer(VERSION, _Release(digest=b"other".hex()))
     ("answers", "is_format_1", "obstacle"),
     [
         ({}, False, "no majority"),
-        ({"n2": Peer("0.12.0")}, False, "no majority"),
+        ({"n2": Peer("0.13.0")}, False, "no majority"),
         ({"learner": OWN}, False, "no majority"),
         ({"n2": OTHER}, False, None),  # the application's release is not activated
         ({"n2": OWN}, True, None),
@@ -215,10 +215,16 @@ async def test_a_server_without_data_waits_instead_of_joining_earlier_members(tm
     [
         (Peer("0.1.0"), "raft-http 0.3 or earlier"),
         (Peer("unknown"), "raft-http 0.3 or earlier"),
-        (Peer("0.9.0", _Release()), "raft-http 0.9.0"),  # as text, it would sort behind 0.12
-        (Peer("0.12.0", _Release()), None),
-        (Peer("0.12.1", is_outdated=True), "raft-http 0.12.1 with an unfinished upgrade"),
-        (Peer("0.13.0", _Release(is_waiting=True)), None),
+        (Peer("0.9.0", _Release()), "raft-http 0.9.0"),  # as text, it would sort behind 0.13
+        (Peer("0.12.0", _Release()), "raft-http 0.12.0"),
+        (Peer("0.13.0", _Release(library_version=19)), None),
+        (Peer("0.13.0", _Release(library_version=0)), None),  # it is starting
+        (Peer("0.13.0"), None),  # it has an `FSM`
+        (
+            Peer("0.13.1", _Release(library_version=18)),
+            "raft-http 0.13.1 with an unfinished upgrade",
+        ),
+        (Peer("0.14.0", _Release(library_version=18)), None),  # it waits for the upgrade
         (Peer("1.0.0rc1"), None),
         (Peer(), None),  # a member in Go
     ],

@@ -2,7 +2,6 @@
 
 import ast
 import copy
-import sys
 
 import pytest
 
@@ -81,7 +80,7 @@ def test_a_number_with_more_digits_than_python_prints_counts_to_its_last():
         ("f'{a:.1f}'", "f'{a:.2f}'"),
         ("if a:\n b()\n c()", "if a:\n b()\nc()"),
         ("from a import b", "from .a import b"),
-        *([("import a", "lazy import a")] if sys.version_info >= (3, 15) else []),
+        ("import a", "lazy import a"),
     ],
 )
 def test_a_small_correction_counts(first, second):

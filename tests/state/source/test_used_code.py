@@ -115,26 +115,14 @@ def test_a_process_that_lacks_source_has_no_checksum(load, compiled):
 @pytest.mark.parametrize("is_loaded", [False, True])
 def test_a_lazy_import_gives_the_usual_checksum_or_none(load, is_loaded):
     usual = load()._define().source
-    # Python 3.15 leaves `texts` to its first use. Earlier Pythons ignore this variable.
-    shop = load("from . import texts", "__lazy_modules__ = [__package__]\nfrom . import texts")
+    shop = load("from . import texts", "lazy from . import texts")
     if is_loaded:
         importlib.import_module(shop.__module__.replace(".shop", ".texts"))
-    has_source = is_loaded or sys.version_info < (3, 15)
-    assert shop._define().source == (usual if has_source else "")
-
-
-def test_a_module_that_is_listed_as_lazy_and_not_loaded_gives_no_checksum(load, monkeypatch):
-    shop = load()
-    package = sys.modules[shop.__module__.removesuffix(".shop")]
-    # Python 3.15 leaves these traces of a lazy import, so any Python can run this test.
-    monkeypatch.setattr(sys, "lazy_modules", {package.texts.__name__}, raising=False)
-    monkeypatch.delitem(sys.modules, package.texts.__name__)
-    monkeypatch.delattr(package, "texts")
-    assert shop._define().source == ""
+    assert shop._define().source == (usual if is_loaded else "")
 
 
 def test_a_lazy_import_of_a_library_keeps_the_checksum(load):
     helper = "import tabnanny\ndef last_word(text): return tabnanny.text"
     usual = "def last_word(text): return text.split()[1]"
-    lazy = load(usual, f"__lazy_modules__ = ['tabnanny']\n{helper}")._define().source
+    lazy = load(usual, f"lazy {helper}")._define().source
     assert lazy == load(usual, helper)._define().source != ""

@@ -86,6 +86,7 @@ LIMIT = [("LIMIT = 5", "LIMIT = 6")]
 TAX = [("price * 2", "price * 3")]
 AS_MODEL = [("@dataclass\nclass Order:", "import pydantic\nclass Order(pydantic.BaseModel):")]
 NEW_ATTRIBUTE = [('    fax: str = ""\n', '    fax: str = ""\n    tip: int = 0\n')]
+GENERIC = [("check(self, price)", "check[T: int](self, price: T)")]
 CAPPED = [("price=price", "price=min(price, 9)")]
 
 
@@ -107,6 +108,13 @@ NO_EDITS = {
     "a docstring": [("        self.check(1)", "        'Why.'\n        self.check(1)")],
     "formatting": [("(name=name, price=price)", "(\n            name=name, price=price,\n)")],
     "an annotation of a helper": [("check(self, price)", "check(self, price: int) -> None")],
+    "a type parameter of a helper": GENERIC,
+    "a type parameter and a renamed attribute": [
+        ("with_tax(self)", "with_tax[T](self: T)"),
+        ("    price: int\n", "    cost: Annotated[int, Renamed('price')]\n"),
+        ("self.price", "self.cost"),
+        ("price=price", "cost=price"),
+    ],
     "a moved class": [("from PACKAGE.models import Order", MODELS)],
     "a renamed class": [("Order", "Purchase")],
     "a renamed field": RENAMED_FIELD,
@@ -203,6 +211,19 @@ def replay_with(first, second):
 @pytest.mark.parametrize("change", NO_EDITS)
 def test_a_release_without_an_edit_replays_the_earlier_commands(release, change):
     assert replay_with(release(), release(*NO_EDITS[change])).total == 8
+
+
+def test_type_parameters_may_change_and_go_but_the_code_beside_them_may_not(release):
+    for other in ([], [("check(self, price)", "check[U, *V](self, price: U)")]):
+        assert replay_with(release(*GENERIC), release(*other)).total == 8
+    with pytest.raises(ReplicaFailedError, match="in `check`"):
+        replay_with(release(*GENERIC), release(*GENERIC, ("price < LIMIT", "price <= LIMIT")))
+
+
+def test_a_type_parameter_may_replace_a_type_variable_that_the_code_names(release):
+    cast = [("LIMIT = 5", "import typing\nLIMIT = 5"), ("t price <", "t typing.cast(T, price) <")]
+    earlier = release(*cast, ("LIMIT = 5", "LIMIT = 5\nT = typing.TypeVar('T')"))
+    assert replay_with(earlier, release(*cast, *GENERIC)).total == 8
 
 
 @pytest.mark.parametrize("change", EDITS)

@@ -120,16 +120,6 @@ async def test_a_script_with_one_command_opens_no_stream():
 
 
 @pytest.mark.slow
-async def test_a_proxy_that_passes_only_websocket_carries_streams():
-    async with (
-        behind_proxy(lambda head: head.replace(b"Upgrade: raft\r\n", b"")) as (_, address, _),
-        calling(AsyncClient([address])) as caller,
-    ):
-        await caller.use_stream()
-        assert await caller.call(Tally.add) == 1
-
-
-@pytest.mark.slow
 async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(caplog):
     async with (
         behind_proxy(lambda head: head.replace(b"Upgrade:", b"Other:")) as (_, address, upgrades),

@@ -11,7 +11,6 @@ PACKAGE = Path(__file__).parents[3] / "src" / "rafthttp"
 HOME = PACKAGE / "http" / "uvicorn_support"
 
 INTERNALS = {
-    "RequestResponseCycle",
     "_get_upgrade",
     "_unset_keepalive_if_required",
     "_unsupported_upgrade_warning",

@@ -8,10 +8,10 @@ from contextlib import ExitStack
 import httpx
 import pytest
 from starlette.middleware.base import BaseHTTPMiddleware
-from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from harness.servers.echoing_member import echoing_member
-from harness.servers.endpoints import uvicorn_server
+from harness.servers.endpoints import raw_connection, uvicorn_server
+from harness.servers.later_uvicorn import CAUSE, OtherParser
 from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.host.passing import Passer
@@ -72,7 +72,7 @@ def framings(body):
     yield b"Transfer-Encoding: chunked", chunk + b"0\r\n\r\n"
 
 
-@pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
+@pytest.mark.parametrize("http", ["h11", "httptools", "zttp", raft_protocol()])
 @pytest.mark.parametrize("dispatch", some_quick([None, read_first, call_at_once], every=3))
 async def test_bodies_of_any_size_and_framing_reach_the_member(endpoint, http, dispatch, caplog):
     choices = random.Random(31)
@@ -88,7 +88,7 @@ async def test_bodies_of_any_size_and_framing_reach_the_member(endpoint, http, d
     assert not remarks(caplog)
 
 
-@pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
+@pytest.mark.parametrize("http", ["h11", "httptools", "zttp", raft_protocol()])
 async def test_a_request_ends_although_another_was_pipelined_behind_it(endpoint, http, caplog):
     with echoing_member() as host:
         async with uvicorn_server(endpoint(host), http, 0, **LOGGING) as (port, server):
@@ -98,7 +98,7 @@ async def test_a_request_ends_although_another_was_pipelined_behind_it(endpoint,
     assert not remarks(caplog)
 
 
-@pytest.mark.parametrize("http", ["h11", "httptools"])
+@pytest.mark.parametrize("http", ["h11", "httptools", "zttp"])
 @pytest.mark.parametrize("protocol", [b"raft", b"h2c"])
 async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(
     endpoint, http, protocol, caplog, monkeypatch
@@ -111,8 +111,21 @@ async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(
             writer.write(HANDSHAKE.replace(b"websocket", protocol))
             assert (await reader.read()).endswith(b"GET /raft?a\n")
             writer.close()
-    warns = hasattr(H11Protocol, "_unsupported_upgrade_warning")  # uvicorn 0.30 does not
-    assert bool(remarks(caplog)) == (warns and protocol == b"h2c")
+    assert bool(remarks(caplog)) == (protocol == b"h2c")
+
+
+async def test_with_unknown_internals_a_worker_relays_requests_and_passes_websockets(endpoint):
+    with echoing_member() as host:
+        async with uvicorn_server(endpoint(host), OtherParser, 0, ws="auto") as (port, _):
+            assert await put(port, b"Content-Length: 1", b"a") == (200, b"PUT /raft?op=a\na")
+            async with raw_connection(port) as peer:
+                peer.send(HANDSHAKE.replace(b"websocket", b"raft"))
+                status, headers, body = await peer.response()
+                assert (status, headers["upgrade"]) == (426, "websocket")
+                assert CAUSE in body.decode()
+            async with raw_connection(port) as peer:
+                peer.send(HANDSHAKE)
+                assert (await peer.rest()).endswith(b"GET /raft?a\n")
 
 
 async def test_a_worker_that_reads_the_body_keeps_the_limits(endpoint):

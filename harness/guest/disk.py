@@ -9,11 +9,13 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
-from harness.guest.system import PYTHON_VERSION, install_system, run
+from harness.guest.system import install_python, install_system, run
 from harness.pages.markdown import ROOT
 from tools.pins import pip_options
+from tools.pythons import VERSION
 
 _APPLICATION_PACKAGES = ("celery", "django", "fastapi", "gunicorn")
+_PYTHON_PREFIX = f"opt/python{VERSION}"  # where the guide for systemd installs it
 _FILES = {
     "etc/hostname": "guest\n",
     "etc/hosts": "127.0.0.1 localhost guest\n",
@@ -48,6 +50,7 @@ def write_disk(
     for root in (system, python):
         root.mkdir()
         run("tar", "-C", root, "--numeric-owner", "-xf", archives / f"{root.name}.tar")
+        shutil.copytree(install_python(), root / _PYTHON_PREFIX, symlinks=True)
         shutil.copytree(wheels, root / "wheels")
         (root / "etc/pip.conf").write_text(_PIP_CONFIGURATION)
 
@@ -55,7 +58,7 @@ def write_disk(
     _run_inside(system, f"cd /repository\n{installation}")
     _run_inside(system, f"/opt/rafthttp/bin/pip install {' '.join(_APPLICATION_PACKAGES)}")
 
-    _run_inside(python, "python3 -m venv /usr/local")
+    _run_inside(python, f"/{_PYTHON_PREFIX}/bin/python3 -m venv /usr/local")
     run("tar", "-C", python, "-cf", system / "python.tar", ".")
     shutil.copytree(system / "repository", python / "repository")
     _run_inside(python, "/usr/local/bin/pip install --root /image/packages '/repository[celery]'")
@@ -78,7 +81,7 @@ def _download_wheels(wheels: Path) -> None:
     run(
         *(sys.executable, "-m", "pip", "download", "--dest", wheels),
         *pip_options(),
-        *("--python-version", PYTHON_VERSION, "--only-binary", ":all:"),
+        *("--only-binary", ":all:"),
         *settings["build-system"]["requires"],
         *settings["project"]["dependencies"],
         *extras["server"],

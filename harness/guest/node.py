@@ -1,7 +1,7 @@
 """Add to the guest's disk what node.sh needs for a real kubelet: programs, keys and images.
 
-The guest has no network, so the images are made here, of one layer: Debian's Python, the guide's
-/opt/rafthttp, and Debian's nginx.
+The guest has no network, so the images are made here, of one layer: Debian, conda-forge's Python,
+the guide's /opt/rafthttp, and Debian's nginx.
 """
 
 import hashlib

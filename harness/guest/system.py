@@ -1,4 +1,4 @@
-"""Install Debian's packages into archives, which later runs use again."""
+"""Install Debian's packages and a newer Python into `build`, where later runs find them."""
 
 import hashlib
 import os
@@ -10,8 +10,8 @@ from tempfile import TemporaryDirectory
 
 from harness.pages.markdown import ROOT
 from harness.processes.program import Program
+from tools.pythons import VERSION, install_from_conda_forge
 
-PYTHON_VERSION = "3.13"
 _SUITE = "trixie"
 _PACKAGES = (
     "systemd-sysv udev dbus kmod linux-image-cloud-amd64 tiny-initramfs docker.io docker-cli"
@@ -38,6 +38,8 @@ def list_missing_requirements() -> list[str]:
     if os.geteuid() != 0:
         missing.append("root, to install the guest's packages")
     packages = [package for tool, package in _PACKAGES_BY_TOOL.items() if not shutil.which(tool)]
+    if not shutil.which("micromamba"):
+        missing.append(f"micromamba, to get Python {VERSION} from conda-forge")
     if packages:
         missing.append(f"`apt-get install --no-install-recommends {' '.join(packages)}`")
     return missing
@@ -51,8 +53,19 @@ def _find_mirror() -> str | None:
     return mirrors[0] if mirrors else None
 
 
+def install_python() -> Path:
+    """Return the directory of a Python that is newer than Debian's, and works at any path."""
+    prefix = ROOT / f"build/guest/python-{VERSION}"
+    is_complete = prefix / "complete"
+    if not is_complete.exists():
+        if not install_from_conda_forge(prefix, f"python={VERSION}"):
+            raise RuntimeError(f"the guest needs Python {VERSION} from conda-forge")
+        is_complete.touch()
+    return prefix
+
+
 def install_system() -> Path:
-    """Return a directory with the guest's `system.tar`, and a `python.tar` with only Python."""
+    """Return a directory with the guest's `system.tar`, and a `python.tar` with a bare Debian."""
     digest = hashlib.sha256(_PACKAGES.encode()).hexdigest()[:8]
     archives = ROOT / f"build/guest/{_SUITE}-{digest}"
     if archives.exists():

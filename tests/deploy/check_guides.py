@@ -109,7 +109,7 @@ def guest(tmp_path_factory):
     if missing := list_missing_requirements():
         pytest.exit(f"`make test-deploy` needs {'; and '.join(missing)}", returncode=1)
     directory = tmp_path_factory.mktemp("guest")
-    write_disk(directory, installation=commands_of(block(SYSTEMD, "-m venv")))
+    write_disk(directory, installation=commands_of(block(SYSTEMD, "-m venv /opt/rafthttp")))
     guest = Guest(directory)
     guest.boot()
     yield guest

@@ -64,17 +64,14 @@ def write_guest(directory):
         module.write(NODE_TASKS)
     write_disk(
         directory,
-        installation=commands_of(block(SYSTEMD, "-m venv")),
+        installation=commands_of(block(SYSTEMD, "-m venv /opt/rafthttp")),
         add_files=lambda system: add_node(system, application, {"DJANGO_ALLOWED_HOSTS": "*"}),
     )
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    missing = list_missing_requirements()
-    if not shutil.which("micromamba"):
-        missing.append("micromamba")
-    if missing:
+    if missing := list_missing_requirements():
         pytest.exit(f"`make test-kubelet` needs {'; and '.join(missing)}", returncode=1)
     directory = tmp_path_factory.mktemp("guest")
     write_guest(directory)

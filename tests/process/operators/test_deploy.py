@@ -75,9 +75,12 @@ def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
     for name in ("deploy", "examples"):
         (tmp_path / name).symlink_to(ROOT / name)
     places = {"/etc/": f"{tmp_path}/etc/", "/opt/rafthttp": f"{tmp_path}/program"}
+    places["/opt/python3.15"] = sys.base_prefix
     with Terminal(tmp_path, places) as terminal:
         if application:  # only `make soak` has the time to install packages
-            terminal.run(block(SYSTEMD, "-m venv").replace("'.[", f"fastapi '{ROOT}["))
+            terminal.run(
+                block(SYSTEMD, "-m venv /opt/rafthttp").replace("'.[", f"fastapi '{ROOT}[")
+            )
             terminal.run(block(SYSTEMD, "application.conf"))
         else:
             (tmp_path / "program").symlink_to(sys.prefix)

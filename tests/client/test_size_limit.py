@@ -9,7 +9,6 @@ from fastapi import FastAPI
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.state.large_calls import MIB, SHAPES, Files, refused_without_a_copy
 from rafthttp import AsyncClient, Client, Config, Node
-from rafthttp.member.operations import client_format
 
 pytestmark = pytest.mark.slow
 
@@ -39,10 +38,7 @@ async def test_each_call_names_the_limit_of_the_member(shape):
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize("is_previous_release", [False, True])
-async def test_a_member_with_a_raised_limit_gets_the_call(is_previous_release, monkeypatch):
-    if is_previous_release:  # it does not know the question
-        monkeypatch.setattr(client_format, "SizeLimit", client_format.Open)
+async def test_a_member_with_a_raised_limit_gets_the_call():
     config = Config(entry_size_bytes_max=22 * MIB)
     async with member(config=config) as node, AsyncClient([node.address], timeout=100) as client:
         assert await client.call(Files.store, bytes(21 * MIB)) == 21 * MIB

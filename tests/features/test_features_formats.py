@@ -111,7 +111,6 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.Release("a", "r"), ["release", "a", "r"]),
         (locks.Change([locks.Release("a", "r")]), ["change", [["release", "a", "r"]]]),
         (locks.RenewAll([7]), ["renewall", [7]]),
-        (locks.CanRenewFor(), ["canrenewfor"]),
         (locks.RenewFor(7, 0.5, 2, ((8, 1.5, 3),)), ["renewfor", 7, 0.5, 2, [[8, 1.5, 3]]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),

@@ -51,19 +51,20 @@ async def test_a_ttl_is_read_as_people_type_it_and_bad_ones_are_refused(services
             put = await client.put(f"/kv/a?ttl={text}", content=b"v")
             assert (put.status_code, float(put.headers["expires-in"])) == (204, seconds)
             assert 0 < float((await client.head("/kv/a")).headers["expires-in"]) <= seconds
-        for method, name in [("PUT", "TTL"), ("PUT", "Ttl"), ("POST", "tTL"), ("PUT", "%54TL")]:
-            await client.request(method, f"/kv/{name}?{name}=30")
+        for name in ("TTL", "Ttl", "%54TL"):
+            await client.put(f"/kv/{name}?{name}=30")
             assert 0 < float((await client.head(f"/kv/{name}")).headers["expires-in"]) <= 30
         for ttl in (timedelta(hours=2), "2h", 7200):
             assert await typed.put("a", b"v", ttl=ttl)
             assert member.node.state.expires_at["a"] - member.node.state.clock_ns == 2 * HOUR_NS
         assert not await typed.put("a", b"other", ttl=30, if_none_match="*")
         await client.put("/kv/a", content=b"kept")
+        assert (await client.post("/kv/a?ttl=30")).status_code == 405
         bad = ["0", "-1", "nan", "inf", "", "soon", "1e99", "1&ttl=1", "1&TTL=2", "9" * 5000 + "s"]
         for method, target in [
             *[("PUT", f"/kv/a?ttl={text}") for text in bad],
             *[(method, "/kv/a?ttl=30") for method in ("GET", "DELETE")],
-            *[("GET", "/kv?ttl=30"), ("POST", "/kv/a?ttl"), ("PUT", "/kv/a?%74tl")],
+            *[("GET", "/kv?ttl=30"), ("PUT", "/kv/a?ttl"), ("PUT", "/kv/a?%74tl")],
         ]:
             refused = await client.request(method, target)
             assert refused.status_code == 400, target

@@ -13,7 +13,7 @@ from rafthttp.node.member_process.loaded_code import LoadedCode
 
 
 def hello(born, origin=b"one", modules=()):
-    return Hello(1, born, origin, None, False, modules=modules)
+    return Hello(1, born, origin, None, False, modules=modules, loaded=born)
 
 
 @pytest.fixture

@@ -162,6 +162,7 @@ async def _use_nodes(data_dir: Path, note: Callable[[str], None]) -> None:
     from rafthttp import Node
     from rafthttp.features.cluster_state import ClusterState
     from rafthttp.state.builtin.versions import AGES_SINCE
+    from rafthttp.state.replica import active_rules
 
     first = _declare_shop(1)
     marked = _declare_shop(2)
@@ -177,6 +178,8 @@ async def _use_nodes(data_dir: Path, note: Callable[[str], None]) -> None:
     async with Node(first, data_dir=earlier_dir) as node:
         await node.call(first.add)
     ClusterState.version = version
+    # Otherwise the node would upgrade these data at once, perhaps before the next comparison.
+    vars(active_rules)["OLDEST_SERVED"] = AGES_SINCE - 1
     async with Node(marked, data_dir=earlier_dir) as node:
         note("earlier pending mark")
         await node.call(marked.add)

@@ -110,9 +110,10 @@ async def test_a_member_with_the_old_code_refuses_a_new_client():
 
 @every_client
 @pytest.mark.parametrize("members", [NEW, CLEAN], ids=["marked", "clean"])
-async def test_after_a_conversion_by_the_previous_library_only_old_code_is_refused(call, members):
+async def test_after_a_conversion_by_0_12_only_old_code_is_refused(call, members):
     cluster = Cluster(OLD.shop, NEW.shop, library_version=18)
     cluster.activate_as_earlier()
+    cluster.apply(cluster.first.fsm.rules.upgrade(has_other_programs=False))
     cluster.deploy(members.shop)
 
     for release in (NEW, CLEAN):

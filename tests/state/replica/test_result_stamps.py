@@ -12,6 +12,7 @@ from rafthttp import CommandError, Log, ResultUnavailableError, StateMachine, Wa
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.encoding import results
+from rafthttp.state.replica import active_rules
 from rafthttp.state.sessions import envelope
 
 pytestmark = pytest.mark.slow
@@ -138,10 +139,8 @@ async def test_a_worker_with_the_old_code_does_not_read_euros_as_cents():
 
 
 @every_caller
-@pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_of_the_previous_librarys_answers_only_those_from_before_a_change_are_lost(
-    call, is_upgraded
-):
+async def test_of_the_answers_of_0_12_only_those_from_before_a_change_are_lost(call, monkeypatch):
+    monkeypatch.setattr(active_rules, "OLDEST_SERVED", 18)  # so the calls run as they did then
     cluster = Cluster(CENTS, library_version=18)
     await call(cluster, "cents", CENTS.add)
     await call(cluster, "count", CENTS.count)
@@ -156,8 +155,7 @@ async def test_of_the_previous_librarys_answers_only_those_from_before_a_change_
     _, entry = cluster.first.fsm.encode(EUROS.add, (), {})
     assert results.split_generation(cluster.apply(entry))[0] == 1  # as its members expect
 
-    if is_upgraded:
-        cluster.apply(cluster.first.fsm.rules.upgrade(has_other_programs=False))
+    cluster.apply(cluster.first.fsm.rules.upgrade(has_other_programs=False))
 
     assert (await call(cluster, "euros", EUROS.add)).price == Decimal("4.5")
     assert await call(cluster, "count", EUROS.count) == 1

@@ -8,6 +8,7 @@ import pytest
 from harness.servers.in_process import address_of
 from harness.servers.typed_nodes import Empty, TypedNodes
 from rafthttp import Outcome, cli
+from rafthttp.cli.asking import find_member
 from rafthttp.cli.output import ExitCode
 from rafthttp.http import Administrator
 from rafthttp.raft.errors import ForwardError
@@ -60,3 +61,12 @@ async def test_a_change_with_an_unknown_outcome_goes_to_no_second_member(tmp_pat
     assert cli.run(["secret", str(tmp_path / "secret")]) == ExitCode.DONE
     assert await run(tmp_path, ["a:1", "b:2"], "transfer") == ExitCode.OUTCOME_UNKNOWN
     assert asked == ["a:1"]
+
+
+def test_the_field_decides_who_is_a_member_whatever_the_headline_says():
+    cut_off = {"asked": "a", "leader": None, "servers": []}
+    overviews = {
+        "outsider": cut_off | {"is_member": False, "headline": "other words"},
+        "member": cut_off | {"is_member": True, "headline": "b is not a member"},
+    }
+    assert find_member(list(overviews), overviews.get)[0] == "member"

@@ -123,6 +123,20 @@ def test_a_result_that_msgpack_cannot_send_affects_no_other_answer(result: objec
     assert "cannot be sent to another process" in str(got)
 
 
+def test_a_field_says_why_a_result_was_lost_whatever_the_words_are() -> None:
+    lost = CommandError("other words")
+    lost.why_unsendable = "too large"
+    raised = ValueError("a file cannot be sent to another process: it is open")
+    got = messages.decode_answers(messages.encode_answers([lost, b"a", raised]), 3)
+    assert [got[0].why_unsendable, got[2].why_unsendable] == ["too large", None]
+
+
+@pytest.mark.parametrize("reasons", [7, [7], [[1, "a"]], [[-1, "a"]], [[0, 7]], [["0", "a"]]])
+def test_reasons_that_fit_no_answer_are_ignored(reasons: object) -> None:
+    (got,) = messages.decode_answers(msgpack.packb([1, [[1, "text"]], [], reasons]), 1)
+    assert (str(got), got.why_unsendable) == ("text", None)
+
+
 def test_an_error_of_a_newer_version_has_an_unknown_outcome() -> None:
     body = msgpack.packb([1, [[2, "SomeNewError", "text", "perhaps", 7]]])
     (got,) = messages.decode_answers(body, 1)
@@ -202,7 +216,7 @@ def test_a_paused_error_is_an_overloaded_error_with_a_third_field() -> None:
         )
 
     body = encode(errors.PausedError)
-    assert msgpack.unpackb(body) == [*msgpack.unpackb(encode(errors.OverloadedError)), [1]]
+    assert msgpack.unpackb(body) == [*msgpack.unpackb(encode(errors.OverloadedError)), [1], []]
     assert [(type(error), error.outcome) for error in messages.decode_answers(body, 2)] == [
         (errors.OverloadedError, Outcome.DEFINITE),
         (errors.PausedError, Outcome.UNKNOWN),

@@ -1,13 +1,16 @@
 """Publishers and subscribers of the previous release and of today's code misread no broadcast."""
 
-from decimal import Decimal
 from typing import Annotated
 
 import pytest
 
 from harness.state.converted_shops import ORDER_MAKERS
 from rafthttp import Renamed, Was
-from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
+from rafthttp.features.queues.broadcast_values import (
+    OtherVersionError,
+    build_value_reader,
+    write_broadcast,
+)
 from rafthttp.state.sessions.client_versions import Versions
 
 pytestmark = [pytest.mark.wide, pytest.mark.process]
@@ -16,21 +19,26 @@ FORMS = ["dataclass", "model"]
 
 PROGRAM = """
 import sys
-from decimal import Decimal
 from typing import Annotated
 
 from harness.state.converted_shops import ORDER_MAKERS
 from rafthttp import Was
-from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
+from rafthttp.features.queues.broadcast_values import (
+    OtherVersionError,
+    build_value_reader,
+    write_broadcast,
+)
+from rafthttp.state.sessions.client_versions import Versions
 
 form, *bodies = sys.argv[1:]
+make_order = ORDER_MAKERS[form]
 for body in bodies:
     try:
-        print(build_value_reader(ORDER_MAKERS[form](int))(bytes.fromhex(body)).price)
-    except TypeError:
+        print(build_value_reader(make_order(int))(bytes.fromhex(body), Versions(1, 1)).price)
+    except OtherVersionError:
         print("refused")
-mark = Was(int, convert=lambda cents: Decimal(cents) / 100, back=lambda euros: int(euros * 100))
-print(write_broadcast(ORDER_MAKERS[form](Annotated[Decimal, mark])(price=Decimal("4.5"))).hex())
+mills = Annotated[int, Was(int, convert=lambda cents: 10 * cents, version=2)]
+print(write_broadcast(make_order(mills)(price=4500), Versions(2, 2)).hex())
 """
 
 
@@ -46,7 +54,9 @@ def test_each_side_gets_the_published_value_or_an_error(release, form, tmp_path)
     environment = release.environment(tmp_path, tmp_path)
     output = release.run(environment, "program", form, in_cents.hex(), in_mills.hex())
 
-    *heard_in_cents, with_two_bodies = output.split()
+    *heard_in_cents, published = output.split()
     assert heard_in_cents == ["450", "refused"]
-    read = build_value_reader(make_order(Decimal))
-    assert repr(read(bytes.fromhex(with_two_bodies), Versions(2, 2)).price) == "Decimal('4.5')"
+    body = bytes.fromhex(published)
+    assert build_value_reader(make_order(mills))(body, Versions(2, 2)).price == 4500
+    with pytest.raises(OtherVersionError):
+        build_value_reader(make_order(int))(body, Versions(1, 1))

@@ -59,9 +59,9 @@ def test_todays_client_renews_many_locks_at_each_step_of_an_upgrade(release, tod
         environment = cluster.environment(today, first) | {"RAFTHTTP_MEMBERS": first}
         cluster.start(release)
         cluster.write(2)
-        today.run(environment, "lock_renewals")  # the member reads only the first of a batch
+        today.run(environment, "lock_renewals")
         cluster.start(today, first)
-        today.run(environment, "lock_renewals")  # it reads all, but the other lacks the command
+        today.run(environment, "lock_renewals")
         cluster.start(today, second)
         cluster.wait_for_upgrade()
         today.run(environment, "lock_renewals")

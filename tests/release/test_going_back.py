@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.clusters import DIFFERS, HAS_NEW_RULES, TypedCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
@@ -32,9 +32,11 @@ def detail(office):
     return office.request("GET", "/servers", *office.members).json()["detail"]
 
 
-def check_held(office, more_writes):
+def check_held(office, more_writes, is_waiting):
     names = ", ".join(map(office.id, office.members))
-    held = f"held on {names}, until `rafthttp release activate`. A new release waits on {names}."
+    held = f"held on {names}, until `rafthttp release activate`."
+    if is_waiting:
+        held += f" A new release waits on {names}."
     office.wait_for_comparison()
     more_writes()
     wait_until(lambda: held in detail(office), "the dashboard shows the hold")
@@ -53,10 +55,11 @@ def wait_for_letters(office, member, total):
 def go_back_and_forth(office, today, old_library, changes):
     first = office.members[0]
     last = office.members[-1]
+    is_waiting = bool(changes) or HAS_NEW_RULES
     with office.writing() as more_writes:
         office.edit(changes)
         deploy(office, today, more_writes)
-        check_held(office, more_writes)
+        check_held(office, more_writes, is_waiting)
 
         office.snapshot(first)
         more_writes()
@@ -66,11 +69,12 @@ def go_back_and_forth(office, today, old_library, changes):
 
         office.edit(changes)
         deploy(office, today, more_writes)
-        check_held(office, more_writes)
+        check_held(office, more_writes, is_waiting)
         office.lead(first)
         wait_until(office.is_healthy, "all members are healthy")
         done = office.command_line(today, last, "release", "activate")
-        assert done == "The new release is active. Nothing is held\n"
+        assert done.endswith("Nothing is held\n")
+        assert done.startswith("The new release is active") == is_waiting
         more_writes()
     wait_until(lambda: "release" not in detail(office), "the dashboard shows no hold")
 
@@ -80,9 +84,11 @@ def go_back_and_forth(office, today, old_library, changes):
         refused = office.launch(today, last)
         assert refused.wait(TIMEOUT_SECONDS) != 0
         assert "cannot go on with the state of its cluster" in refused.output()
-    else:
+    elif HAS_NEW_RULES:
         office.wait_for_upgrade()
         office.check_refusal(old_library, last)
+    else:
+        office.start(old_library, last)
 
     office.edit(changes | COURIER)
     office.start(today, last)

@@ -11,7 +11,6 @@ from harness.waiting import wait_until
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 CONVERTERS = {"HAS_CONVERTERS = False": "HAS_CONVERTERS = True"}
-WAY_BACK = {"HAS_WAY_BACK = False": "HAS_WAY_BACK = True"}
 
 
 def booked_by(client):
@@ -69,7 +68,7 @@ def test_one_paused_deployment_brings_the_library_and_converts_each_booking_once
         assert booked_by(old_client) == booked_in_cents
 
 
-def test_an_active_release_with_a_way_back_takes_a_rolling_upgrade(release, today, tmp_path):
+def test_an_active_release_with_converters_takes_a_rolling_upgrade(release, today, tmp_path):
     keys = ["in cents", "old", "new"]
     with TypedCluster(tmp_path, module="hotel_server") as hotel, ThreadPoolExecutor(1) as pool:
         first, second, last = hotel.members
@@ -81,7 +80,8 @@ def test_an_active_release_with_a_way_back_takes_a_rolling_upgrade(release, toda
 
         hotel.start(release)
         assert hotel.ask(first, "book", key="in cents")
-        hotel.edit(CONVERTERS | WAY_BACK)
+        hotel.command_line(release, last, "release", "pause", "--drain")
+        hotel.edit(CONVERTERS)
         hotel.start(release)
         assert "Active: release 2 (" in hotel.command_line(release, last, "release", "wait")
         clients = [hotel.spawn(release, last, "hotel", "old")]

@@ -1,4 +1,4 @@
-"""A member with marks. Version 1 has amounts in cents, and version 2 migrates them to euros.
+"""A member with marks. Version 1 has amounts in cents, and version 2 converts them to euros.
 
 Each invoice is stored in the state, and is the argument of a task that waits for a sender.
 """
@@ -26,8 +26,8 @@ def to_euros(cents):
 class Invoice:
     if HAS_EUROS:
         customer: Annotated[str, Renamed("name")]
-        amount: Annotated[Decimal, Was(int, for_tasks=to_euros)]
-        fax: Annotated[str, Removed] = ""
+        amount: Annotated[Decimal, Was(int, convert=to_euros, version=2)]
+        fax: Annotated[str, Removed(dropped=True)] = ""
     else:
         name: str
         amount: int
@@ -58,9 +58,9 @@ class Billing(StateMachine):
         version = 2
 
         @migration(version=2)
-        def convert_amounts(self) -> None:
+        def normalize_customers(self) -> None:
             for invoice in self.invoices:
-                invoice.amount = to_euros(invoice.amount)
+                invoice.customer = invoice.customer.lower()
 
 
 node = Node(Billing, timeout=60)

@@ -17,9 +17,6 @@ from rafthttp import Client, PausedError, Removed, StateMachine, VersionError, W
 HAS_CONVERTERS = False
 """Whether this process has version 2."""
 
-HAS_WAY_BACK = False
-"""Whether its marks have `back=`, with which only the previous release can activate them."""
-
 
 def split(name):
     first, _, last = name.rpartition(" ")
@@ -27,10 +24,8 @@ def split(name):
 
 
 if HAS_CONVERTERS:
-    to_cents = (lambda euros: int(euros * 100)) if HAS_WAY_BACK else None
-    join = "{} {}".format if HAS_WAY_BACK else None
-    Price = Annotated[Decimal, Was(int, convert=lambda cents: Decimal(cents) / 100, back=to_cents)]
-    Name = Annotated[str, Removed(into=("first", "last"), convert=split, back=join)]
+    Price = Annotated[Decimal, Was(int, convert=lambda cents: Decimal(cents) / 100)]
+    Name = Annotated[str, Removed(into=("first", "last"), convert=split)]
 
     class Booking(BaseModel):
         price: Price

@@ -11,16 +11,14 @@ from harness.pages import ROOT, Terminal, block
 from rafthttp.version import VERSION
 
 PAGE = "docs/start/install.md"
-FOR_CONTRIBUTORS = {"bench", "check", "docs", "fuzz", "test", "test-quick"}
 
 
-def test_the_table_has_every_extra_for_users_with_its_requirements():
+def test_the_table_has_every_extra_with_its_requirements():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     rows = re.findall(r"(?m)^\| `(\w+)` \|.*\| `(.*)` \|$", (ROOT / PAGE).read_text("utf-8"))
     assert {extra: cell.split("`, `") for extra, cell in rows} == {
         extra: [requirement.partition(";")[0] for requirement in requirements]
         for extra, requirements in project["optional-dependencies"].items()
-        if extra not in FOR_CONTRIBUTORS
     }
 
 
@@ -57,6 +55,6 @@ def test_the_readme_installs_all_that_its_example_imports(tmp_path):
         terminal.clone(".")
         # As Debian's pip does, refuse to install outside a virtual environment.
         terminal.environment.update(PATH=os.defpath, PIP_REQUIRE_VIRTUALENV="1")
-        terminal.replace["$ python3 "] = f"$ {sys.executable} "
-        terminal.run(block("README.md", "$ pip install"))
+        commands = block("README.md", "$ pip install")
+        terminal.run(re.sub(r"\$ python3\S*", f"$ {sys.executable}", commands))
         assert "/seats" in terminal.run("$ python -c 'import seats; print(seats.app.routes)'")

@@ -3,12 +3,11 @@
 import dataclasses
 from decimal import Decimal
 from functools import partial
-from typing import Annotated, NamedTuple, NotRequired
+from typing import Annotated, NamedTuple, NotRequired, TypedDict
 
 import attrs
 import msgspec
 import pydantic
-from typing_extensions import TypedDict
 
 from rafthttp import Removed, StateMachine, Was, command
 

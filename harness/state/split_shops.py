@@ -4,12 +4,11 @@ import dataclasses
 from decimal import Decimal
 from functools import cache
 from types import new_class
-from typing import Annotated, Any, NamedTuple, NotRequired
+from typing import Annotated, Any, NamedTuple, NotRequired, TypedDict
 
 import attrs
 import msgspec
 import pydantic
-from typing_extensions import TypedDict
 
 from rafthttp import Removed, StateMachine, Was, command, query
 

@@ -5,7 +5,6 @@ import socket
 import sys
 import time
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
@@ -138,12 +137,6 @@ def test_a_slow_call_is_not_sent_to_the_only_member_again(monkeypatch):
 def test_a_node_that_does_not_fit_is_refused_at_once():
     with pytest.raises(ConfigError, match="leave it out"):
         Client(Node(Counter, path="/a"), path="/b")
-
-
-def test_uwsgi_without_threads_is_refused_with_the_remedy(monkeypatch):
-    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
-    with pytest.raises(ConfigError, match="enable-threads"):
-        Node(Counter).wsgi(lambda *_: [])
 
 
 @pytest.mark.slow

@@ -69,7 +69,7 @@ def test_clear_removes_the_hashed_keys_of_its_own_prefix_only(raw, start):
 
 
 def test_a_serializer_replaces_pickle(raw):
-    class JSONSerializer(BaseSerializer):  # old versions of cachelib have none
+    class JSONSerializer(BaseSerializer):
         def dumps(self, value):
             return None if isinstance(value, bytes) else json.dumps(value).encode()
 

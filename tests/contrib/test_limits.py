@@ -160,8 +160,6 @@ async def test_times_are_by_this_hosts_clock(scheme: str, monkeypatch: pytest.Mo
 
         assert await storage.incr("key", 900) == 2
         assert await storage.get_expiry("key") <= 5600
-        assert await storage.incr("key", 900, elastic_expiry=True) == 3
-        assert await storage.get_expiry("key") > 5840
 
 
 async def test_a_storage_has_its_namespace_and_finds_the_members(
@@ -262,7 +260,7 @@ async def test_the_cause_of_a_failed_call_is_logged_but_not_without_end(
 
 def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "limits", None)
-    with pytest.raises(ImportError, match="pip install 'limits"):
+    with pytest.raises(ImportError, match="pip install limits"):
         runpy.run_path(adapter.__file__)
 
 

@@ -159,7 +159,7 @@ async def _rest(changes: AsyncGenerator[Change]) -> list[Change]:
     return [change async for change in changes]
 
 
-@pytest.mark.wide  # starts a process, and the example needs FastAPI 0.135
+@pytest.mark.wide  # starts a process
 async def test_the_live_page_shows_bookings_and_does_not_hold_up_a_stop() -> None:
     examples = Path(__file__).parents[2] / "examples"
     (port,) = free_ports(1)

@@ -20,7 +20,7 @@ from enum import Enum, IntEnum, StrEnum
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 import attrs, msgspec, pydantic
 from pydantic import BaseModel, Field, TypeAdapter
-from typing_extensions import TypedDict
+from typing import TypedDict
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration, query
 """
 

@@ -16,7 +16,6 @@ from celery.worker import WorkController
 from celery.worker.consumer import Consumer
 from celery.worker.request import Request
 from kombu import pidbox
-from kombu.utils import url
 
 import harness.queues.celery_results  # noqa: F401 - it undoes an effect of importing the adapter
 from rafthttp.contrib import celery as adapter
@@ -54,7 +53,6 @@ OWNERS = {
     "node": pidbox.Node,
     "pool": BasePool,
     "task": Task,
-    "utils": url,
     "worker": WorkController,
 }
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)

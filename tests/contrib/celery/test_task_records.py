@@ -24,10 +24,10 @@ from rafthttp.features.cache.requests import CacheRequests
 
 member = celery_results.member
 
-# The digests of each method's code in Celery 5.5 to 5.7. Comments and layout do not count.
+# The digests of each method's code in Celery 5.7. Comments and layout do not count.
 REVIEWED = {
     "_store_result": {"6b93933946db"},
-    "_get_result_meta": {"b2ff9750e675", "3f07b4764fc1"},
+    "_get_result_meta": {"3f07b4764fc1"},
     "_get_task_meta_for": {"3a057dd11a62"},
     "_set_with_state": {"88c59a14de51"},
 }

@@ -433,8 +433,7 @@ def test_anyio_works_with_eager_tasks_while_a_job_runs():
         await asyncio.Event().wait()
 
     async def main():
-        # Python 3.11 has no eager tasks. There, this shows that anyio works with ordinary ones.
-        asyncio.get_running_loop().set_task_factory(getattr(asyncio, "eager_task_factory", None))
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
         async with node:
             await until(lambda: errors)
             async with anyio.create_task_group() as group:

@@ -2,11 +2,10 @@
 
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Annotated, NamedTuple
+from typing import Annotated, NamedTuple, TypedDict
 
 import pydantic
 import pytest
-from typing_extensions import TypedDict
 
 from harness.servers.deployments import until_detail
 from harness.suite.sizes import some_quick

@@ -2,7 +2,7 @@
 
 import pytest
 from django.core.signals import got_request_exception
-from flask import Blueprint, Flask, signals
+from flask import Blueprint, Flask
 from werkzeug.middleware.proxy_fix import ProxyFix
 from werkzeug.test import Client
 
@@ -18,13 +18,6 @@ WRAPPERS = {
     "visible": ProxyFix,
     "opaque": lambda app: lambda *arguments: app(*arguments),
 }
-
-
-def test_an_old_flask_without_blinker_needs_no_signal(monkeypatch):
-    monkeypatch.setattr(signals, "signals_available", False, raising=False)
-    monkeypatch.setattr(signals, "got_request_exception", None)
-    app = failing(RaftError("no leader", outcome=Outcome.DEFINITE))
-    assert Client(app).get("/").status_code == 503
 
 
 def failing(error, wrap=WRAPPERS["none"]):

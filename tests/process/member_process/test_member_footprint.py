@@ -15,7 +15,7 @@ import atexit, gc, json, os, sys
 def report():
     facts = {
         "threshold": gc.get_threshold()[0],
-        "is_frozen": gc.get_freeze_count() > 10_000,  # some Pythons freeze a few by themselves
+        "is_frozen": gc.get_freeze_count() > 10_000,  # Python may freeze a few by itself
         "modules": list(sys.modules),
     }
     with open(os.path.join(os.path.dirname(__file__), f"{os.getpid()}.json"), "w") as file:

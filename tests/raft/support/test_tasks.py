@@ -19,20 +19,12 @@ class Counter(StateMachine):
         self.count += 1
 
 
-def lazy_factory(loop, work, **options):
-    return asyncio.Task(work, loop=loop, **options)
-
-
-# Python 3.11 has no eager tasks. There, the tests show that an application's own factory works.
-FACTORY = getattr(asyncio, "eager_task_factory", lazy_factory)
-
-
 async def test_a_task_comes_from_the_factory_and_can_be_cancelled_before_it_begins():
     created, begun = [], []
 
     def factory(loop, work, **options):
         created.append(work.__name__)
-        return FACTORY(loop, work, **options)
+        return asyncio.eager_task_factory(loop, work, **options)
 
     async def note(name):
         begun.append(name)
@@ -55,7 +47,7 @@ async def test_commands_reads_snapshots_locks_and_jobs_work_with_eager_tasks(tmp
         async def add(lock):
             await node.call(Counter.add)
 
-    asyncio.get_running_loop().set_task_factory(FACTORY)
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
     async with TypedNodes(tmp_path, Counter, declare=declare) as cluster:
         nodes = list(cluster.running.values())
         await until(lambda: all(node.job.status()[0].outcome == "done" for node in nodes))

@@ -3,14 +3,13 @@
 import dataclasses
 from decimal import Decimal
 from functools import partial
-from typing import Annotated, NamedTuple, NotRequired
+from typing import Annotated, NamedTuple, NotRequired, TypedDict
 
 import attrs
 import msgspec
 import pydantic
 import pytest
 from fastapi import FastAPI
-from typing_extensions import TypedDict
 
 from harness.state.converted_shops import shop_of
 from harness.state.typed_members import Members

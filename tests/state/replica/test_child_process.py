@@ -292,4 +292,4 @@ else:
     print(child.copy_to(io.BytesIO()))
 """
     printed = Program.check_output([sys.executable, "-c", program], text=True)
-    assert ("an audit hook" if sys.version_info >= (3, 14) else "forked") in printed
+    assert "an audit hook" in printed

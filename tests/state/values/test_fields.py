@@ -200,7 +200,7 @@ def test_a_snapshot_holds_no_copy_of_the_texts(tmp_path, nest, length):
 def test_checking_a_large_piece_starts_no_collections(request):
     thresholds = gc.get_threshold()
     request.addfinalizer(lambda: gc.set_threshold(*thresholds))
-    gc.set_threshold(700)  # the default of Python 3.11, which tests/conftest.py raises
+    gc.set_threshold(700)  # tests/conftest.py has raised it
     table = Members(Nested).first.fsm.rules.of[""].table
     writer = FieldWriter(table)
     (piece,) = writer.capture(Row([Row([one]) for one in texts(10_000)]), None)

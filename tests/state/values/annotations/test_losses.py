@@ -3,7 +3,7 @@
 from collections import deque
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, TypedDict
 from uuid import UUID
 
 import attrs
@@ -11,7 +11,6 @@ import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, PrivateAttr, Secret, SecretBytes, SecretStr
-from typing_extensions import TypedDict
 from werkzeug.datastructures import MultiDict
 
 from harness.state.portraits import assert_same
@@ -92,7 +91,7 @@ class BankFee(Fee):
     account: str = ""
 
 
-@attrs.define(slots=attrs.__version_info__ >= (23, 2))  # earlier ones cannot cache in a slot
+@attrs.define
 class ShownFee(Fee):
     @cached_property
     def text(self):
@@ -270,8 +269,7 @@ def test_an_argument_that_would_have_stars_for_a_secret_is_refused(annotation, v
 
 
 def test_a_secret_of_any_type_is_refused():
-    # pydantic 2.7 cannot write it at all.
-    assert_refused(Any, Pin(password=1234), "in place of a secret|Pin cannot be sent")
+    assert_refused(Any, Pin(password=1234), "in place of a secret")
 
 
 class Aliased(BaseModel):

@@ -2,11 +2,10 @@
 
 from collections import deque
 from dataclasses import dataclass
-from typing import NamedTuple, NotRequired
+from typing import NamedTuple, NotRequired, TypedDict
 
 import pytest
 from pydantic import BaseModel
-from typing_extensions import TypedDict
 
 from harness.state.portraits import assert_same
 from harness.state.typed_members import Members

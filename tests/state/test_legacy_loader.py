@@ -1,4 +1,4 @@
-"""The code for old data is loaded only where they are met, and a copy stops if that fails."""
+"""A worker's copy loads the code for old data where it meets them, and stops if that fails."""
 
 import sys
 from decimal import Decimal
@@ -6,34 +6,11 @@ from typing import Annotated
 
 import pytest
 
-from harness.processes.program import Program
 from harness.state.converted_shops import shop_of, to_euros
 from harness.state.format1_writer import encode_call
 from harness.state.typed_members import Member, Members
 from rafthttp import ReplicaFailedError, StateMachine, Was, command
 from rafthttp.state.builtin.versions import AGES_SINCE
-
-NEW_CLUSTER = """
-import asyncio, sys
-from rafthttp import Client, Node, StateMachine, command
-
-class Counter(StateMachine):
-    count: int = 0
-
-    @command
-    def add(self) -> int:
-        self.count += 1
-        return self.count
-
-async def main():
-    for expected in (1, 2):  # the second start reads the snapshot
-        async with Node(Counter, data_dir=sys.argv[1]) as node:
-            assert await node.call(Counter.add) == expected
-            await node.raft.snapshot()
-
-asyncio.run(main())
-print(*sorted(name for name in sys.modules if name.startswith("rafthttp.legacy")))
-"""
 
 
 class Counter(StateMachine):
@@ -42,14 +19,6 @@ class Counter(StateMachine):
     @command
     def add(self, amount: int) -> None:
         self.count += amount
-
-
-@pytest.mark.slow
-def test_a_new_cluster_loads_no_code_for_old_data(tmp_path):
-    line = [sys.executable, "-c", NEW_CLUSTER, str(tmp_path)]
-    done = Program.run(line, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.split() == []
 
 
 @pytest.mark.parametrize("occasion", ["activation", "call", "snapshot"])

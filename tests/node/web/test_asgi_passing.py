@@ -139,6 +139,8 @@ async def test_a_worker_that_reads_the_body_keeps_the_limits(endpoint):
 
 
 @pytest.mark.filterwarnings("ignore:The `websockets` implementation is deprecated")
+@pytest.mark.filterwarnings("ignore:websockets.* is deprecated")
+@pytest.mark.filterwarnings("ignore:remove second argument of ws_handler")
 @pytest.mark.parametrize("ws", ["websockets", "websockets-sansio", "wsproto"])
 async def test_the_handshake_of_a_websocket_is_passed_without_a_line_in_the_log(
     endpoint, ws, caplog

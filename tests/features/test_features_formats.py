@@ -228,12 +228,14 @@ async def test_a_report_and_an_overview_have_their_fields():
         b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}],'
         b'"local_reads":[]},'
         b'"queues":{"total":0,"waiting":0,"dead":0,"unserved":0,"size_bytes":0,'
-        b'"size_bytes_max":268435456,"listed":[]}}'
+        b'"size_bytes_max":268435456,"listed":[]},"is_member":true}'
     )
 
 
 async def test_an_overview_of_an_fsm_has_the_same_fields():
     async with Node(EmptyFSM()) as node:
         overview = msgspec.json.encode(await node.overview())
-    assert overview.endswith(b',"locks":null,"stale_warning":null,"cache":null,"queues":null}')
+    assert overview.endswith(
+        b',"locks":null,"stale_warning":null,"cache":null,"queues":null,"is_member":true}'
+    )
     assert b'],"jobs":null,"locks"' in overview

@@ -11,7 +11,7 @@ import pytest
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 
-pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 VERSION = version("raft-http")
 

@@ -4,6 +4,7 @@ import os
 import re
 import sys
 import tomllib
+from pathlib import Path
 
 import pytest
 
@@ -58,3 +59,25 @@ def test_the_readme_installs_all_that_its_example_imports(tmp_path):
         commands = block("README.md", "$ pip install")
         terminal.run(re.sub(r"\$ python3\S*", f"$ {sys.executable}", commands))
         assert "/seats" in terminal.run("$ python -c 'import seats; print(seats.app.routes)'")
+
+
+@pytest.mark.wide
+@pytest.mark.timeout(600)  # it installs packages
+def test_the_upgrade_installs_into_a_new_environment(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        terminal.clone("~/raft-http")
+        terminal.run(block("docs/upgrade.md", "-m venv"))
+        assert VERSION in terminal.run("$ ~/venv-3.15/bin/rafthttp --version")
+
+
+@pytest.mark.slow
+def test_the_guide_for_systemd_has_options_of_uv_and_links_to_its_python(tmp_path):
+    """The download itself needs GitHub. uv adds a link without the patch number to each build."""
+    *_, install, link = block("docs/deploy/systemd.md", "uv python install").splitlines()
+    for build in ("cpython-3.15.1-linux-x86_64-gnu", "cpython-3.15-linux-x86_64-gnu"):
+        (tmp_path / "uv/python" / build).mkdir(parents=True)
+    (tmp_path / "uv/bin").symlink_to(Path(sys.executable).parent)
+    with Terminal(tmp_path, {"/opt/": f"{tmp_path}/"}) as terminal:
+        terminal.run(f"{install} --help")
+        terminal.run(link)
+    assert (tmp_path / "python3.15").readlink().name == "cpython-3.15-linux-x86_64-gnu"

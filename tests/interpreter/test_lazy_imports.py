@@ -21,8 +21,8 @@ PATHS = {
     ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__"): path
     for path in PACKAGE.rglob("*.py")
 }
-PROGRAMS = ("rafthttp.cli.", "rafthttp.testing.", "rafthttp.contrib.celery.")
-"""Their lazy imports choose what a process runs: a command, a web server, or beat's scheduler."""
+PROGRAMS = ("rafthttp.cli.", "rafthttp.testing.")
+"""Their lazy imports choose what a process runs: a command, or a web server."""
 
 NODE = """
 import asyncio, json, sys
@@ -56,9 +56,18 @@ async def main():
 
 asyncio.run(main())
 """
+FROZEN = """
+import importlib, sys
+from freezegun import freeze_time
+
+for name in sys.argv[1:]:
+    importlib.import_module(name)
+with freeze_time("2020-01-01"):
+    print("true")
+"""
 
 
-def run(program: str, *arguments: Path):
+def run(program: str, *arguments: str | Path):
     return json.loads(Program.check_output([sys.executable, "-c", program, *map(str, arguments)]))
 
 
@@ -98,3 +107,8 @@ def test_a_bare_raft_has_loaded_the_names_of_its_two_packages_and_no_node():
         "rafthttp.http.uvicorn_support.choose",
     }
     assert "rafthttp.node" not in loaded
+
+
+def test_freezegun_can_read_every_lazy_name_in_a_program_without_settings_of_django():
+    importers = [name for name, path in PATHS.items() if b"\nlazy " in path.read_bytes()]
+    assert run(FROZEN, "rafthttp.contrib.celery", *importers)

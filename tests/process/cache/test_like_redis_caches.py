@@ -120,17 +120,7 @@ DJANGO_CASES = [
     call("clear").differs("round trips", 1, 4),
     call("close"),
 ]
-# With Redis, `aincr` and `adecr` read the value and set it again, with the default timeout.
-DJANGO_ASYNC_CASES = [
-    *(
-        replace(case, method=f"a{case.method}")
-        for case in DJANGO_CASES
-        if case.method not in ("incr", "decr")
-    ),
-    call("aincr", "new"),
-    call("aincr", "number").differs("number", Stored(6, 3), Stored(6, 2)),
-    call("adecr", "number", 2).differs("number", Stored(3, 3), Stored(3, 2)),
-]
+DJANGO_ASYNC_CASES = [replace(case, method=f"a{case.method}") for case in DJANGO_CASES]
 DJANGO_BLOCKING_CASES = [
     call("__contains__", "text"),
     call("set_many", None),

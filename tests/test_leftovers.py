@@ -10,7 +10,7 @@ import pytest
 
 from harness.processes.program import Program
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[1]
 

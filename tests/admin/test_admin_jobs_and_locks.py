@@ -167,7 +167,7 @@ async def test_the_command_says_what_it_leaves_out_and_one_long_name_widens_no_o
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_command_shows_a_followers_copy_without_admin_routes_and_warns_without_a_leader(
     tmp_path,
 ):

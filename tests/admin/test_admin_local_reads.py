@@ -63,7 +63,7 @@ def test_the_table_has_the_share_of_hits_and_each_reason_as_text():
     assert msgspec.convert(summary, CacheSummary).local_reads == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_shows_the_leases_of_the_others_or_why_it_cannot(tmp_path, monkeypatch):
     answer = poll.Monitor.answer
 

@@ -7,7 +7,7 @@ from harness.archives.packing import find_archives
 from harness.processes import preloads
 from harness.state.dumps import parse_strictly
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 
 def dump(archive, directory):

@@ -7,7 +7,7 @@ import pytest
 
 from harness.archives.folder import open_archive
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 GROWN = {
     "    additions: int\n": """    additions: int

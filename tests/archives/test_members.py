@@ -12,7 +12,7 @@ import pytest
 from harness.archives.folder import open_archive
 from harness.archives.packing import find_archives
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 WITH_REFUSED_MARKS = find_archives(
     "*/crash_then_new_class",

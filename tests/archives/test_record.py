@@ -28,7 +28,6 @@ def test_the_recorder_refuses_to_replace_archives(monkeypatch):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 @pytest.mark.parametrize("name", SCENES)
 def test_this_checkout_records_a_scene_and_opens_it(name, tmp_path, monkeypatch):
     monkeypatch.setattr(packing, "DATA", tmp_path / "archives")

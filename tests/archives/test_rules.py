@@ -5,7 +5,7 @@ import pytest
 from harness.archives.folder import open_archive
 from harness.archives.packing import find_archives
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 
 @pytest.mark.parametrize("archive", find_archives("*/full_stores", "*/traffic", "*/shapes"))

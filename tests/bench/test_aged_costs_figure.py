@@ -8,7 +8,6 @@ from bench.peers.aged_stores import NAMESPACES
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_a_quick_run_fills_the_stores_and_turns_them_over(tmp_path):
     """The figure itself raises if a namespace has evicted nothing, or no dead letter is dropped."""
     rows = dict(measure(True, tmp_path).table)

@@ -75,7 +75,7 @@ def test_only_a_quorum_queue_with_three_replicas_is_measured(fault):
         rabbitmq.check_replicas(queue | fault)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("scheme", ["rafthttp", "amqp", "redis"])
 def test_only_our_broker_runs_our_signal_handlers(scheme):
     program = (

@@ -176,7 +176,7 @@ def test_the_help_of_a_command_describes_its_options(
         assert re.search(rf"^  {option}\s+\w+", text, re.MULTILINE), option
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_help_and_version_need_no_package_of_the_service() -> None:
     code = """
 import sys

@@ -139,7 +139,7 @@ def test_a_node_that_does_not_fit_is_refused_at_once():
         Client(Node(Counter, path="/a"), path="/b")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_importing_the_client_loads_no_node_and_no_consensus_core():
     program = "import sys; from rafthttp import Client; Client(['a:1']); print(*sys.modules)"
     loaded = Program.check_output([sys.executable, "-c", program], text=True).split()

@@ -34,6 +34,7 @@ async def read_message(reader):
     return head + await reader.readexactly(int(length[1]) if length else 0)
 
 
+@pytest.mark.wide
 async def test_each_connection_is_greeted_once_and_streams_work(tmp_path, monkeypatch, caplog):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     refusals = []

@@ -20,7 +20,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.outgoing.dial import dial_tcp
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 ATTEMPT = 2.0
 """A client leaves a member that is silent for so long."""

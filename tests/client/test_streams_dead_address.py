@@ -11,7 +11,7 @@ from harness.waiting import until
 from rafthttp import AsyncClient
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_no_handshake_is_signed_for_a_member_at_anothers_address(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     heads = []

@@ -8,7 +8,7 @@ from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_command_finds_the_transport_and_other_brokers_load_no_adapter():
     program = """
 import sys

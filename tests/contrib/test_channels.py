@@ -440,7 +440,7 @@ print(asyncio.run(layer.receive(parent)), os.wait()[1])
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_forked_child_has_its_own_channels_and_reaches_those_of_its_parent(tmp_path):
     async with TypedNodes(tmp_path, Empty, 1) as nodes:
         done = await asyncio.to_thread(
@@ -471,7 +471,7 @@ async def test_a_cancelled_discard_takes_effect():
         await until(lambda: not layer._process.inboxes._groups)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_two_thousand_sockets_join_at_once_without_an_entry():
     async with layers() as (node, layer, _):
         await layer.group_send("room", message("before"))

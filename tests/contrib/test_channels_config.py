@@ -68,7 +68,7 @@ def test_the_page_has_exactly_the_keys_of_the_layer():
     assert set(rows("docs/redis/channels.md", "Options")) == {"hosts", "members", *DEFAULTS}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_check_of_django_names_only_the_wrong_layer(tmp_path):
     backend = "rafthttp.contrib.channels.Layer"
     layers = {

@@ -11,7 +11,7 @@ from harness.releases.clusters import TypedCluster
 from harness.releases.library import PREVIOUS, ROOT, Library, build
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 PEER = f"""
 import asyncio, json, sys

@@ -171,7 +171,7 @@ def test_each_ignored_error_is_counted_and_few_are_logged(caplog):
     assert "k3y" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_back_end_needs_no_prometheus_client():
     code = "import sys; sys.modules['prometheus_client'] = None; import rafthttp.contrib.django"
     Program.run([sys.executable, "-c", code], check=True)

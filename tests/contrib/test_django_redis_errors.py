@@ -34,13 +34,13 @@ def test_the_errors_have_the_classes_and_attributes_of_both_libraries():
     assert not isinstance(LockError("busy"), redis.exceptions.LockNotOwnedError)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("imports", [(THEIRS, OURS), (OURS, "LockError()", THEIRS), (THEIRS,)])
 def test_the_order_of_imports_does_not_matter(imports):
     run(*imports, "try: raise pickle.loads(pickled)", "except redis.exceptions.LockError: pass")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_program_without_redis_py_never_loads_it():
     run(
         OURS,

@@ -264,7 +264,7 @@ def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
         runpy.run_path(adapter.__file__)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_flask_limiter_limits_and_outlasts_the_loss_of_the_quorum(tmp_path: Path) -> None:
     from flask import Flask
     from flask_limiter import Limiter

@@ -139,6 +139,7 @@ def test_tests_never_reach_the_server_and_a_script_with_a_test_client_does(tmp_p
         server.wait(60)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("place", ["ready", "urls"])
 def test_a_call_during_start_up_is_named_as_such(run, place):
     _, output = run("-m", "django", "check", CALL_IN=place)

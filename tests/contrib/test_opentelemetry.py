@@ -312,7 +312,7 @@ def test_celerys_own_upkeep_makes_no_spans(spans, monkeypatch):
     assert spans.names() == ["get default"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_one_trace_leads_from_a_request_to_a_task_on_another_member(
     spans, tmp_path, monkeypatch
 ):
@@ -371,7 +371,7 @@ class MigratedShop(Shop):
         self.orders.append("migrated")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_nothing_of_opentelemetry_is_imported_while_it_is_off_and_then_only_its_api():
     code = """
 import sys

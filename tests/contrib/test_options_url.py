@@ -44,7 +44,7 @@ def _project():
     settings._wrapped = before
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @hypothesis_settings(max_examples=25)
 @given(
     st.lists(st.sampled_from(["a:1", "10.0.0.1:8101", "[::1]:2"]), unique=True),

@@ -39,6 +39,7 @@ async def close(caches):
     await asyncio.to_thread(caches._clients.blocking.close)
 
 
+@pytest.mark.wide
 async def test_a_lost_quorum_ends_calls_refuses_new_ones_and_spares_stale_reads(node_at):
     listeners = [loopback_listener() for _ in range(2)]
     addresses = [address_of(one) for one in listeners]
@@ -65,6 +66,7 @@ async def test_a_lost_quorum_ends_calls_refuses_new_ones_and_spares_stale_reads(
             await caches.ask_on_loop(calls.put("tasks", b"refused"))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("has_node", [False, True])
 async def test_messages_wait_for_a_member_that_restarts_while_the_cache_fails(
     monkeypatch, node_at, has_node
@@ -101,6 +103,7 @@ async def test_messages_wait_for_a_member_that_restarts_while_the_cache_fails(
             assert await cluster.ask_on_loop(calls.purge("tasks")) == 2
 
 
+@pytest.mark.wide
 async def test_a_cluster_that_starts_gets_the_timeout_and_its_leader_ends_the_outage(
     monkeypatch, node_at
 ):

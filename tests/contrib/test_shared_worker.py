@@ -51,7 +51,7 @@ def test_a_child_reads_and_sets_the_flags_of_its_worker(tmp_path, start_method):
     assert done.stdout == "STOPPING HAS_ABANDONED_TASKS\n", done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_without_a_writable_directory_forks_share_the_flags_and_spawning_warns(tmp_path):
     assert "HAS_ABANDONED_TASKS" in run_worker(tmp_path, "fork", tmp_path / "missing").stdout
     assert "end the worker with QUIT" in run_worker(tmp_path, "spawn", tmp_path / "missing").stderr
@@ -75,7 +75,7 @@ def test_a_child_of_the_fork_server_knows_whether_its_worker_is_gone(monkeypatch
     assert not SharedWorker(Process.of(os.getpid()), None).is_gone()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_worker_that_loads_the_adapter_after_its_start_still_has_flags():
     """With another broker, only the result backend loads it, and `worker_init` is over by then."""
     program = """
@@ -89,7 +89,7 @@ print(SharedWorker.latest.is_set(Flag.STOPPING))
     assert Program.check_output([sys.executable, "-c", program], text=True) == "True\n"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_beat_that_alone_loads_the_adapter_takes_its_parent_for_the_worker():
     program = """
 import os

@@ -82,6 +82,7 @@ def test_the_chart_has_the_version_of_the_package():
     assert chart["version"] == chart["appVersion"] == VERSION
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("tls_secret", ["", "t"])
 def test_kubernetes_knows_every_field(tls_secret):
     from kubernetes_validate import validate

@@ -7,7 +7,7 @@ import pytest
 from harness.pages import Reader, assert_shows, block, follow, inline
 from harness.pages.steps import start_on_hosts
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 CELERY = "docs/redis/celery.md"
 CHANNELS = "docs/redis/channels.md"

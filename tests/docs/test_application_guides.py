@@ -37,7 +37,7 @@ async def test_a_booking_gets_one_row_although_its_task_runs_twice(tmp_path, mon
     assert rows(theatre, "sales") == [sale]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_row_of_the_outbox_frees_its_seat_once(tmp_path, monkeypatch):
     theatre = await open_theatre(tmp_path, monkeypatch)
     async with theatre.node as node:

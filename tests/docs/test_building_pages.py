@@ -51,8 +51,8 @@ async def test_a_retried_order_gets_its_first_id():
 
 
 @pytest.mark.slow
-@pytest.mark.process
 class TestPrograms:
+    @pytest.mark.wide
     def test_one_task_at_a_time_sends_the_invoice(self):
         reason = "they need a holder that hangs; tests/cli/commands/test_lock.py runs them"
         of_operator = ["rafthttp lock list", "rafthttp lock release invoice/7 --fence 4182 --yes"]
@@ -75,6 +75,7 @@ class TestPrograms:
             reader.run(block(TASK, "$ curl").partition("\n")[2])
             reader.servers[-1].wait_for("receipt for tea")
 
+    @pytest.mark.wide
     def test_a_subscriber_gets_a_broadcast(self):
         with follow(BROADCAST) as reader:
             reader.save("news.py", block(BROADCAST, "asyncio.run"))

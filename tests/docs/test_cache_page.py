@@ -62,7 +62,6 @@ def count_visits_in_django(reader, additions):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_the_fastapi_application_admits_three_requests():
     with Reader() as reader:
         start_member(reader)
@@ -74,7 +73,6 @@ def test_the_fastapi_application_admits_three_requests():
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_a_django_project_with_its_own_node_keeps_its_sessions_in_the_cache():
     additions = {
         "settings": re.sub(r'"LOCATION".*', "", block(PAGE, "CACHES")),
@@ -120,7 +118,6 @@ print(*(browser.get(path).text for path in ("/", "/page")))
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_one_member_keeps_the_sessions_limits_and_pages_of_django_and_flask():
     with follow(PAGE) as reader:
         start_member(reader)

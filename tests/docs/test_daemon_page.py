@@ -17,7 +17,7 @@ PAGE = "docs/processes/daemon.md"
 DAEMON = block(PAGE, "class Store")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_daemon_can_have_a_port_of_its_own():
     own_port = block(PAGE, "listen=") + '    print(client.call(Store.get, "key"))\n'
     with Reader() as reader:

@@ -79,6 +79,7 @@ async def test_the_first_example_answers_at_the_path_of_the_members():
         assert (await http.get("/raft/healthz")).status_code == 200
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("build", [in_quart, in_litestar, in_falcon, in_sanic])
 async def test_the_status_counts_all_commands_of_the_request(build, monkeypatch, caplog):
     # Litestar and Sanic would set up the logging of all later tests.

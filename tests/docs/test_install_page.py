@@ -34,7 +34,6 @@ def test_the_pin_names_the_wheel_that_pip_has_built(tmp_path):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 @pytest.mark.timeout(600)  # it installs packages
 def test_the_package_installs_from_a_clone_and_from_the_pinned_wheel(tmp_path):
     with Terminal(tmp_path) as terminal:
@@ -48,7 +47,6 @@ def test_the_package_installs_from_a_clone_and_from_the_pinned_wheel(tmp_path):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 @pytest.mark.timeout(600)  # it installs packages
 def test_the_readme_installs_all_that_its_example_imports(tmp_path):
     (tmp_path / "seats.py").write_text(block("README.md", "class Seats"))

@@ -30,7 +30,7 @@ with node:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_scrape_has_the_sum_of_the_workers_and_the_node_once(tmp_path):
     program = tmp_path / "shop.py"
     program.write_text(block("docs/operate/metrics.md", "MultiProcessCollector") + SITE)

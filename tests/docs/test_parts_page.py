@@ -18,8 +18,7 @@ PAGE = "docs/embed/raft.md"
 UNUSED_PACKAGES = {"cache", "client", "contrib", "features", "kv", "member", "node", "state"}
 
 
-@pytest.mark.slow
-@pytest.mark.process
+@pytest.mark.wide
 def test_the_short_program_replicates_without_the_cache_the_queues_or_the_typed_state(tmp_path):
     print_modules = "import sys\nprint(*sys.modules)\n"
     (tmp_path / "embedded.py").write_text(block(PAGE, "class Inbox") + print_modules)

@@ -122,7 +122,6 @@ async def test_the_handler_of_a_closed_websocket_ends_quietly(caplog, monkeypatc
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
     (tmp_path / "shop.py").write_text(FAILING_SITE)
     with Terminal(tmp_path) as terminal:
@@ -137,7 +136,6 @@ def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_a_dead_letter_shows_its_error_and_runs_once_the_cause_is_fixed():
     program = block(TASK, "class Shop").replace("@node.task", "@node.task(attempts=1)")
     program = program.replace("    print(", '    open("letterhead").close()\n    print(')

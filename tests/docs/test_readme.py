@@ -49,8 +49,7 @@ def test_the_application_is_that_of_the_example():
     assert (ROOT / "examples/seats.py").read_text("utf-8").endswith(block(README, "class Seats"))
 
 
-@pytest.mark.slow
-@pytest.mark.process
+@pytest.mark.wide
 def test_a_member_joins_gets_a_command_and_leaves_with_raft_by_itself(tmp_path):
     print_voters = "print([voter.id for voter in raft.get_configuration().configuration.voters])"
     program = re.sub(
@@ -101,7 +100,6 @@ def run_a_task_whose_process_is_killed(reader):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_the_readme_works_as_it_is_printed():
     with follow(README, not_run=NOT_RUN) as reader:
         reader.directory = ROOT

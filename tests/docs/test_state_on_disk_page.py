@@ -66,7 +66,6 @@ def test_the_snapshot_of_the_page_is_that_of_the_example():
 
 
 @pytest.mark.slow
-@pytest.mark.process
 async def test_founders_and_a_new_member_have_the_rows_of_an_existing_database(
     load, tmp_path, caplog
 ):
@@ -251,7 +250,6 @@ async def test_bad_input_is_refused_and_the_member_goes_on(load):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_rafthttp_dev_runs_the_example():
     with Terminal(ROOT, {"service:app": "service:app --port 8000"}) as terminal:
         terminal.run(block(PAGE, "rafthttp dev"))
@@ -260,7 +258,6 @@ def test_rafthttp_dev_runs_the_example():
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_a_backup_a_restore_a_recovery_and_a_lost_file(tmp_path):
     shutil.copy(EXAMPLE, tmp_path)
     (tmp_path / "recover.py").write_text(block(PAGE, "recover_cluster"))

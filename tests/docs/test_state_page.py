@@ -12,7 +12,6 @@ PAGE = "docs/state/shared-state.md"
 
 
 @pytest.mark.wide
-@pytest.mark.process
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 def test_a_reader_books_a_seat_lays_out_modules_and_corrects_a_value():
     with follow(PAGE) as reader:

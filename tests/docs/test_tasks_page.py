@@ -54,7 +54,7 @@ def started_in(module):
             yield text, effects[method[1]] if is_probed else "restart"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     of_node, of_client = {}, {}
     for path in (ROOT / "src/rafthttp").rglob("*.py"):

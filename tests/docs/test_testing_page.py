@@ -9,7 +9,6 @@ TUTORIAL = "docs/start/fastapi.md"
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_all_tests_of_the_guide_pass_in_one_directory():
     with follow(PAGE) as reader:
         reader.enter("pip install fastapi uvicorn")  # as in the tutorial

@@ -11,7 +11,7 @@ from harness.pages.markdown import commands, split_commands
 from harness.pages.steps import HOSTS, make_run, start_on_hosts
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 CLUSTER = "docs/embed/key-value.md"
 APPLICATION = "docs/start/fastapi.md"

@@ -34,7 +34,7 @@ def checkers_of(mutant):
     return [name for name in defaults if getattr(mutant, name) is not defaults[name]]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_each_checker_of_each_planted_bug_has_a_marked_test_outside_soak(pytestconfig):
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "mutant and not soak"]
     done = Program.run(

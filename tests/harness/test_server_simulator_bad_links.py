@@ -12,6 +12,7 @@ from rafthttp.member.links.watch import LinkWatch
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_writes_resume_after_no_more_elections_than_needed(situation):
     assert simulate_bad_links(1, situation) > 0

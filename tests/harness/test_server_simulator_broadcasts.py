@@ -29,6 +29,7 @@ def test_a_site_passes_each_trial(monkeypatch, rule):
     assert simulate(monkeypatch, rule, 3)[f"trial: {rule}"]
 
 
+@pytest.mark.wide
 def test_sockets_join_and_leave_by_the_log(monkeypatch):
     events = ("message within a visit", "message outside a visit")
     run_until_seen(lambda seed: simulate(monkeypatch, "joining", seed=seed), events)
@@ -109,6 +110,7 @@ def remove_messages_singly(patch):
     patch.setattr(readers, "BATCH_MAX", 1)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [

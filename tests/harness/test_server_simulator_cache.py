@@ -21,7 +21,7 @@ def test_one_wrong_clock_breaks_no_promise_of_the_cache(clock):
     run_until_seen(lambda seed: simulate_cache(seed, clock), ["eviction", *answers], first=1)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("clock", ["ahead", "behind"])
 def test_a_clock_may_be_wrong_from_the_first_write_on(clock):
     assert simulate_cache(0, clock, ("restart of all",), is_new=True)["stale hit"]
@@ -76,7 +76,7 @@ def count_evictions_outside_the_state(patch):
     patch.setattr(Namespace, "evict", evict_and_count)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("plant", "clock", "rule"),
     [

@@ -81,7 +81,7 @@ async def test_a_long_block_of_the_event_loop_costs_leadership(what):
     assert not await keeps_its_leader(what, "leader", 4 * ALONE_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @in_virtual_time
 async def test_a_new_secret_delays_no_write(caplog):
     caplog.set_level("INFO", "rafthttp")

@@ -168,7 +168,7 @@ def test_a_throttled_follower_has_no_lease_until_it_recovers(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_member_without_a_quorum_says_that_it_knows_no_leader(run):
     async def scenario(site, _leader, follower):
         for host in site.all:
@@ -180,7 +180,7 @@ def test_a_member_without_a_quorum_says_that_it_knows_no_leader(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_restarted_holder_soon_has_its_lease_again(run):
     async def scenario(site, leader, follower):
         follower.crash()
@@ -214,7 +214,7 @@ def test_a_host_with_rare_reads_has_no_lease_until_it_becomes_busy(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_only_writes_to_shared_namespaces_wait_for_a_dead_holder(run):
     async def lock(node):
         async with node.lock("lock"):
@@ -236,7 +236,7 @@ def test_only_writes_to_shared_namespaces_wait_for_a_dead_holder(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_crashed_leader_is_replaced_within_300_ms(run):
     async def scenario(site, leader, follower):
         leader.crash()
@@ -247,7 +247,7 @@ def test_a_crashed_leader_is_replaced_within_300_ms(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_orderly_stop_of_a_holder_stalls_no_write(run):
     async def scenario(site, leader, follower):
         site.reading.remove(follower)
@@ -258,7 +258,7 @@ def test_an_orderly_stop_of_a_holder_stalls_no_write(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("local_reads", [False, True])
 def test_a_new_leader_waits_only_in_a_cluster_with_local_reads(run, local_reads):
     async def scenario(site, leader, _follower):
@@ -269,7 +269,7 @@ def test_a_new_leader_waits_only_in_a_cluster_with_local_reads(run, local_reads)
     run(scenario, local_reads=local_reads)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("local_reads", [False, True])
 def test_a_start_waits_only_in_a_cluster_with_local_reads(run, local_reads):
     async def scenario(site, leader, follower):
@@ -283,7 +283,7 @@ def test_a_start_waits_only_in_a_cluster_with_local_reads(run, local_reads):
     run(scenario, local_reads=local_reads)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_only_hosts_with_readers_renew_their_leases(run):
     async def scenario(site, leader, follower):
         leases = leases_of(leader.raft)
@@ -299,7 +299,7 @@ def test_only_hosts_with_readers_renew_their_leases(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_sharing_ends_after_an_unused_period_and_comes_back(run, monkeypatch):
     async def scenario(site, _leader, follower):
         state = cluster_state(follower.node)  # it asks for sharing only once it knows of the end
@@ -316,7 +316,7 @@ def test_sharing_ends_after_an_unused_period_and_comes_back(run, monkeypatch):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_lease_serves_no_key_that_expired_while_all_were_down(run):
     async def scenario(site, leader, _follower):
         await leader.spawn(leader.node.cache.namespace("sessions").set("key", 1, ttl=60))

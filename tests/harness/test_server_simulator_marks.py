@@ -30,7 +30,7 @@ def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
     assert seen["strike: kill leader"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
     report = simulate_marks(1, [MarkedStep(MARKED, "together", "crash", flaw="set order")], 1)
     assert missing(report, "went back", "trial") == []
@@ -128,7 +128,7 @@ def test_a_backup_goes_through_a_converter_and_a_later_migration() -> None:
     run_until_seen(lambda seed: simulate_marks(seed, steps, 1).seen, events, first=2)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_copy_that_has_skipped_a_deleted_command_is_repaired() -> None:
     step = MarkedStep(("delete",), "rolling", "stop")
     run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, ["skipped a deleted command"])

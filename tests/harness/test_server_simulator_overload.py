@@ -53,7 +53,7 @@ def test_a_flood_is_refused_and_other_work_goes_on(load):
     assert seen["OverloadedError"] > seen["stored"] > 150
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("load", LOADS, ids=name_of)
 def test_a_burst_that_fits_its_timeout_is_stored(load):
     assert simulate_overload(0, "burst", load)["stored"] > 90
@@ -81,7 +81,7 @@ def test_no_refused_command_is_applied_in_a_flood_with_faults():
     run_until_seen(run, ["crash or transfer"])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_dead_holders_lock_is_freed_while_leaders_keep_changing():
     assert simulate_changing_leaders(0) > 5
 
@@ -115,7 +115,7 @@ def test_a_queue_without_admission_is_found(monkeypatch):
     assert rules >= {"pending", "normal", "lock", "small", "answers", "prompt"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_limit_that_refuses_a_burst_that_fits_is_found(monkeypatch):
     new_node = Host.new_node
 
@@ -127,7 +127,7 @@ def test_a_limit_that_refuses_a_burst_that_fits_is_found(monkeypatch):
     assert "burst" in broken_rules("burst", LARGE_ON_DISKS)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_heartbeats_that_wait_behind_the_load_are_found(monkeypatch):
     transmit = VirtualNetwork.transmit
 
@@ -140,7 +140,7 @@ def test_heartbeats_that_wait_behind_the_load_are_found(monkeypatch):
     assert "term" in broken_rules("burst", LARGE_ON_LINKS)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("owner", "name", "value", "rule"),
     [

@@ -29,7 +29,7 @@ FOUND_PLANS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("name", FOUND_PLANS)
 def test_writes_resume_under_a_combination_of_faults(name):
     assert simulate_random_links(1, FOUND_PLANS[name])["a connected member can be elected"]
@@ -48,6 +48,7 @@ def tier_of(seed):
     return pytest.mark.wide if seed < 40 else pytest.mark.soak
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=tier_of(seed)) for seed in SEEDS])
 def test_writes_resume_under_random_faults(seed):
     assert "a connected member can be elected" in simulate_random_links(seed)

@@ -122,7 +122,7 @@ def test_the_best_rate_is_that_of_the_slowest_part(plan, rate):
     assert demand.best_rate == pytest.approx(rate, rel=0.02)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "plan",
     [
@@ -185,6 +185,7 @@ def tier_of(seed):
     return pytest.mark.wide if seed < 30 else pytest.mark.soak
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=tier_of(seed)) for seed in range(300)])
 def test_the_cluster_keeps_serving_under_a_random_load(seed):
     assert simulate_random_loads(seed).ends["served"]
@@ -204,21 +205,21 @@ def test_the_cluster_keeps_serving_under_a_load_that_needs_one_rule(seed):
     assert simulate_random_loads(seed).ends["served"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_many_readers_of_one_client_are_served_or_refused():
     figures = simulate_random_loads(1, MANY_READERS)
     assert set(figures.ends) == {"served", "OverloadedError definite"}
     assert figures.rates == pytest.approx(figures.best_rates, rel=0.1)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_writes_of_many_clients_wait_their_turn_on_their_first_connections():
     figures = simulate_random_loads(1, MANY_WRITERS)
     assert set(figures.ends) == {"served"}
     assert figures.connections < MANY_WRITERS.clients
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_first_burst_of_a_client_does_not_make_its_link_look_slow():
     plan = Plan(1, 100, ("get",), read_bytes=4 * KIB, client_link=128 * KIB, pause_seconds=0.5)
     assert set(simulate_random_loads(273, plan).ends) == {"served"}
@@ -257,7 +258,7 @@ def test_clients_that_never_pause_on_a_full_link_are_found(monkeypatch):
     assert "rate" in broken_in_simulation(plan)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_client_learns_the_size_of_answers_that_arrive_in_one_piece(monkeypatch):
     sizes = []
     monkeypatch.setattr(AnswerSize, "note", lambda _, size_bytes: sizes.append(size_bytes))
@@ -266,7 +267,7 @@ def test_a_client_learns_the_size_of_answers_that_arrive_in_one_piece(monkeypatc
     assert max(sizes) < KIB
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_answer_that_the_member_keeps_back_does_not_count_as_small(monkeypatch):
     sizes = []
     monkeypatch.setattr(AnswerSize, "note", lambda _, size_bytes: sizes.append(size_bytes))

@@ -17,6 +17,7 @@ from rafthttp.raft.transport.network import NetworkTransport
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("failure", "seconds_max"),
     [

@@ -119,7 +119,7 @@ def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
     assert simulate_site(tried[-1], plan).seen[WRONG_CLOCK]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_wrong_clock_that_ends_keys_early_among_three_voters_is_found(monkeypatch):
     monkeypatch.setattr(clock, "CLOCKS_MIN", 4)
     plan = Plan(3, ("cache",), ("snapshot",), clock="ahead")
@@ -147,12 +147,12 @@ def test_locks_and_local_reads_go_on_through_the_faults_aimed_at_each_other():
     follow_until_seen(plan, ("takeover", "event of local reads"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_sole_member_whose_replay_differs_serves_again_with_its_previous_release():
     assert rename_a_task_until_a_start_is_refused()["went back"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_refusal_that_names_no_way_out_is_found(monkeypatch):
     monkeypatch.setattr(Difference, "explain", lambda _: "the replay differs")
     with pytest.raises(InvariantError, match=r"^healed: .*the replay differs"):
@@ -183,7 +183,7 @@ def test_a_leader_that_steps_down_without_a_reason_is_found():
     assert caught_by_site(mutant._replace(expected_site=ExpectedSite("steady", plan)))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_refused_command_of_a_flood_that_is_applied_is_found(monkeypatch):
     call = Node.call
 

@@ -13,8 +13,6 @@ from harness.servers.patient import TIMEOUTS
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = pytest.mark.process
-
 SHOW = f"print(json.dumps({{name: getattr(node.config, name) for name in {[*TIMEOUTS]}}}))"
 # Runs a script, and shows the timeouts of the node that it is about to serve.
 OBSERVER = f"""
@@ -37,7 +35,7 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
 
-@pytest.mark.parametrize("has_faults", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("has_faults", [False, pytest.param(True, marks=pytest.mark.wide)])
 def test_serve_has_the_timeouts(has_faults, tmp_path):
     with serve_cluster(tmp_path, 1) as cluster:
         cluster.is_patient = True
@@ -53,14 +51,14 @@ def test_serve_has_the_timeouts(has_faults, tmp_path):
     assert json.loads(node.output().splitlines()[-1]) == TIMEOUTS
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_host_has_the_timeouts(tmp_path):
     with Hosts(tmp_path, single(), size=1, is_patient=True, starts=False) as (host,):
         done = host.run("-c", f"import json; from shared import node; {SHOW}")
     assert json.loads(done.stdout) == TIMEOUTS, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_application_for_web_servers_has_the_timeouts():
     code = f"import json; from harness.servers.node_app import node; {SHOW}"
     environment = os.environ | {"PATIENT_NODE": "1"}

@@ -4,8 +4,6 @@ import pytest
 
 from harness.go_members.member import missing_go
 
-pytestmark = pytest.mark.interop
-
 
 @pytest.mark.gate
 def test_the_go_program_is_built() -> None:

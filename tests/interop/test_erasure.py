@@ -7,8 +7,6 @@ import pytest
 from harness.waiting import wait_until
 from rafthttp import cli
 
-pytestmark = pytest.mark.interop
-
 
 def transfer(leader, successor):
     leader.post("transfer", id=successor.id, address=successor.address)

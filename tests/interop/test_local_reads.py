@@ -12,10 +12,7 @@ from harness.hosts import Hosts, single
 from harness.hosts.local_reads import ASGI, Watch, check_no_lease, figures
 from harness.waiting import wait_until
 
-pytestmark = [
-    pytest.mark.interop,
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads")
 
 ADD = """
 async def add(_, name, address):

@@ -12,8 +12,6 @@ from rafthttp.http import Handler, allow_everybody
 from rafthttp.raft.errors import DifferentLeaderError
 from rafthttp.raft.types import Leader
 
-pytestmark = pytest.mark.interop
-
 
 @pytest.mark.parametrize("shape", ["gp", "pg"])
 def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path, shape):
@@ -53,7 +51,6 @@ def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path,
 
 
 @pytest.mark.gate
-@pytest.mark.proxy
 @pytest.mark.skipif("nginx" in missing_proxies(), reason="nginx is not installed")
 async def test_go_follows_the_redirect_of_a_handler_whose_proxy_ends_tls(make_cluster, tmp_path):
     """uvicorn learns of TLS from X-Forwarded-Proto."""

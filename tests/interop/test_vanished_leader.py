@@ -7,8 +7,6 @@ import pytest
 from harness.chaos.network import Namespaces, links_between, missing_namespaces
 from harness.go_members.ledger import command
 
-pytestmark = pytest.mark.interop
-
 
 @pytest.mark.parametrize("shape", ["gpp", "ppp", "pgg", "pgp", "ggp"])
 def test_the_others_elect_a_leader_and_the_vanished_one_returns(make_cluster, shape):

@@ -115,7 +115,7 @@ with asyncio.Runner(loop_factory=importlib.import_module(sys.argv[1]).new_event_
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_a_child_keeps_only_the_programs_own_socket(loop):
     command = [sys.executable, "-c", PORTS, loop]

@@ -39,7 +39,7 @@ def check_descendants(language):
     assert generation() == first
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("language", ["Python", "C"])
 def test_each_descendant_has_a_generation_of_its_own(language):
     # In a process without threads. If one asks for the GIL while C forks, the child waits for ever

@@ -103,7 +103,7 @@ async def find_uses(path, statement, padding="pass", runs=1):
     return probe.uses
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_each_form_has_its_use_before_and_after_python_has_specialised_it(tmp_path):
     wrong = []
     for statement, use in list_cases(seed=1):

@@ -12,7 +12,7 @@ from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from rafthttp import http
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 SECRET = http.new_secret()
 

@@ -233,7 +233,7 @@ async def test_any_member_answers_and_the_write_is_read_everywhere(
                 assert (await client.get("/kv/k")).content == b"%d" % number
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_without_a_quorum_reads_are_503_writes_504_and_stale_reads_go_on(
     services: Any, http: Any
 ) -> None:
@@ -390,7 +390,7 @@ async def test_the_name_of_the_node_and_any_name_with_a_token_are_accepted() -> 
     assert await status("kv.example", "other.example", "sixteen-letters!") == 200
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_node_that_stops_lets_another_lead_first(services: Any) -> None:
     async with services(3) as (n1, n2, n3):
         term = n1.node.raft.current_term

@@ -67,7 +67,7 @@ async def test_unusual_keys_and_values_are_returned_unchanged(services: Any) -> 
         assert [info async for info in client.list()] == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_client_finds_the_other_members_and_works_without_the_first(
     services: Any,
 ) -> None:
@@ -89,7 +89,7 @@ async def test_the_client_finds_the_other_members_and_works_without_the_first(
             assert (errors[-1].outcome, errors[-1].status) == (Outcome.DEFINITE, 503)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_client_updates_its_list_of_members(
     services: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -105,7 +105,7 @@ async def test_a_session_numbers_its_writes(services: Any, http: Any) -> None:
         assert (await client.get("/kv/a")).content == b"1"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_client_opens_a_session_for_more_than_one_write(services, monkeypatch):
     kinds = {}  # of the envelopes, by log index; the leader's own entries have none
     apply = SessionFSM.apply

@@ -62,7 +62,7 @@ async def test_a_repeat_gets_the_first_answer(services: Any, http: Any) -> None:
         assert await create("lost") == 412
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_counter_of_the_documentation_loses_no_visit(services: Any) -> None:
     code = block("docs/embed/key-value.md", "visits")
     async with services(3, election_timeout=1) as members, KVClient([members[0].url]) as client:

@@ -110,7 +110,7 @@ def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
         assert fsm.application.values == {"old": b"state"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("count", "size"),
     [

@@ -63,7 +63,7 @@ async def test_a_watch_ends_when_its_token_is_revoked(services, http, tmp_path, 
     following.cancel()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_watch_resumes_on_another_node(services: Any) -> None:
     values = {"a\n\n\u2028": b"\xff\n\n", "empty": b"", "large": bytes(65 << 10)}
     async with services(3) as (_, _, n3), KVClient([n3.url]) as client:
@@ -80,7 +80,7 @@ async def test_a_watch_resumes_on_another_node(services: Any) -> None:
             assert (await anext(events)).type == "reset"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_client_with_a_hundred_watches_can_still_write(services: Any) -> None:
     async with (
         services() as (member,),
@@ -136,7 +136,6 @@ async def test_writes_without_an_event_cause_no_reset(
             assert (await anext(events)).type == "put"
 
 
-@pytest.mark.process
 @pytest.mark.wide
 async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path, 3) as cluster:

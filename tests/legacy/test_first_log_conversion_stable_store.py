@@ -38,6 +38,7 @@ async def follow_recipe(directory):
     return votes
 
 
+@pytest.mark.wide
 async def test_the_recipe_keeps_the_vote_and_every_command(tmp_path, answers):
     assert await follow_recipe(tmp_path) == answers["votes"]
     async with three_servers(tmp_path) as machines:

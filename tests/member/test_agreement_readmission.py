@@ -68,6 +68,7 @@ def test_a_readmitted_server_that_never_joins_delays_a_release_only_for_a_while(
     run_with_two_canaries(scenario)
 
 
+@pytest.mark.wide
 def test_the_removal_of_a_dead_member_lets_a_release_become_active():
     async def scenario(shops, last):
         leader = shops.all[0]

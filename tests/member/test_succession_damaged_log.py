@@ -9,7 +9,7 @@ from harness.server_simulator.bad_links import LinkedHosts
 from harness.server_simulator.runs import simulated
 from rafthttp.raft.errors import CorruptLogError, SnapshotError
 
-pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+pytestmark = [pytest.mark.wide, pytest.mark.interpreted]
 
 
 async def find_successor(hosts, preferred_id):

@@ -216,7 +216,7 @@ def test_a_failed_start_is_not_reported_in_the_next_test(one_test, shop, shared_
     assert "of the first test" not in str(raised.value)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_test_is_empty_after_one_that_has_closed_its_loop_without_a_stop(one_test, shop):
     with one_test(), closing(asyncio.new_event_loop()) as loop:
         assert loop.run_until_complete(shop.without_stop()) == 1

@@ -121,7 +121,7 @@ def fsm(node: Node[Recorder]) -> Recorder:
     return node.state
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
     async with cluster() as nodes:
         assert nodes[0].raft.state is State.LEADER
@@ -158,7 +158,7 @@ async def test_an_exception_of_the_state_machine_reaches_the_caller() -> None:
             await nodes[1].apply(b"object")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_command_is_not_affected_by_others_that_share_its_request() -> None:
     """They share one request to the leader: a timeout of days, answers that cannot cross, 75 MB."""
     async with cluster(config=lambda _: STABLE_LEADER) as nodes:

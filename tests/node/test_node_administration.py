@@ -73,7 +73,7 @@ async def test_a_follower_removes_the_leader_and_itself_but_not_the_last(tmp_pat
         await third.call(Files.add, b"it still serves")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_mistyped_id_is_refused_with_the_right_ones(tmp_path, node_class):
     refusal = "'m2' is no member, so nothing was removed; the members are n1, n2, n3"
     async with TypedNodes(tmp_path, Files) as nodes:
@@ -118,7 +118,7 @@ async def test_without_a_quorum_only_a_stale_backup_succeeds(tmp_path, backups):
         assert b"before the outage" in state_in(backups / "new.tar.gz")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_backup_of_a_follower_is_private_and_has_the_last_write(
     tmp_path, backups, node_class
 ):

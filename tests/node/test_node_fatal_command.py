@@ -35,7 +35,7 @@ def halls(refuses_from=None):
     return Halls
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_correction_by_index_keeps_every_earlier_write(tmp_path, caplog):
     first = halls()
     async with TypedNodes(tmp_path, first) as nodes:

@@ -233,7 +233,7 @@ async def test_a_client_that_changes_its_cluster_leaves_the_table_at_once(listen
         assert await client.internals.get_background().run_on_loop(move) is NO_TABLE
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_missed_key_enters_the_table_although_another_member_answers(tmp_path, caplog):
     async with TypedNodes(tmp_path / "cluster", Empty, size=2) as nodes:
         assert "another member uses the directory" in caplog.text

@@ -39,7 +39,7 @@ def start_member(address, tmp_path, prelude=""):
     return Program([*command, *flags], log=tmp_path / "log", env=environment)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_it_serves_in_the_process_of_the_command_until_ctrl_c(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with start_member(address, tmp_path) as member:
@@ -51,7 +51,7 @@ def test_it_serves_in_the_process_of_the_command_until_ctrl_c(tmp_path):
         assert "Took snapshot" in member.output()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_it_ends_with_the_cause_if_its_node_has_stopped_itself(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with start_member(address, tmp_path, WITH_FAILING_DISK) as member:

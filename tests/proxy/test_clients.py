@@ -11,8 +11,6 @@ from harness.servers.streaming_clients import Tally, calling
 from rafthttp import Client, EntryTooLargeError, Node
 from rafthttp.http import Listener
 
-pytestmark = pytest.mark.proxy
-
 SERVER = "server { listen @LISTEN@; location / { proxy_pass http://@NODE@; %s } }"
 UPGRADES = """
     proxy_http_version 1.1;

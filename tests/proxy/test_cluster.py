@@ -13,8 +13,6 @@ from harness.servers.proxies import ProxiedCluster, Proxy
 from harness.waiting import wait_until
 from rafthttp.kv.client import KVClient
 
-pytestmark = pytest.mark.proxy
-
 RELOADS = 20
 IDLE_SECONDS = 2
 

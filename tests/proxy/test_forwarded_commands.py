@@ -15,8 +15,6 @@ from harness.waiting import until
 from rafthttp import Node
 from rafthttp.http import Listener
 
-pytestmark = pytest.mark.proxy
-
 
 @pytest.mark.parametrize("template", ["nginx.conf", "haproxy.cfg"])
 async def test_reloads_of_a_proxy_fail_no_forwarded_command(template: str, tmp_path: Path) -> None:

@@ -25,8 +25,6 @@ from harness.pages import ROOT, Terminal, block
 from harness.servers.proxies import Proxy, Upstream
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.proxy
-
 MANIFESTS = "deploy/kubernetes/README.md"
 PAGE = "docs/deploy/systemd.md"
 FILES = ROOT / "deploy/gunicorn"

@@ -5,8 +5,6 @@ import pytest
 from harness.processes.program import Program
 from harness.servers.proxies import missing_proxies, program_path
 
-pytestmark = pytest.mark.proxy
-
 
 @pytest.mark.gate
 def test_nginx_and_haproxy_are_installed() -> None:

@@ -10,8 +10,6 @@ from harness.pages import Terminal
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Upstream, running_proxy
 
-pytestmark = pytest.mark.proxy
-
 PROGRAM = "import sys, rafthttp; print(rafthttp.Client(sys.argv[1], timeout=60).cache.incr('a'))"
 
 

@@ -10,7 +10,6 @@ from harness.servers.processes import run_cli
 from harness.servers.proxies import ProxiedCluster, Proxy
 from rafthttp.kv.client import KVClient, ServiceError
 
-pytestmark = pytest.mark.proxy
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 
 # It has special characters, to find code that decodes or encodes it once too often.

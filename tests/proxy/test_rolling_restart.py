@@ -10,8 +10,6 @@ from harness.hosts.load import Load
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Proxy, Upstream
 
-pytestmark = pytest.mark.proxy
-
 # A gunicorn that stops resets the connections in its queue. No worker has read their requests.
 BALANCER = """
 upstream hosts { @SERVERS@ }

@@ -10,8 +10,6 @@ from harness.servers.proxies import ProxiedCluster, Proxy
 from harness.waiting import wait_until
 from rafthttp import form_cluster
 
-pytestmark = pytest.mark.proxy
-
 # By default, nginx sends HTTP/1.0 to the node, without the headers `Connection` and `Upgrade`.
 WITHOUT_UPGRADE = "server { listen @LISTEN@; location / { proxy_pass http://@NODE@; } }"
 

@@ -10,7 +10,6 @@ import trustme
 
 from harness.servers.proxies import ProxiedCluster, Proxy
 
-pytestmark = pytest.mark.proxy
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 
 

@@ -25,8 +25,6 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.types import ServerAddress
 
-pytestmark = pytest.mark.proxy
-
 
 @pytest.mark.gate
 @pytest.mark.parametrize("kind", ["nginx", "haproxy"])

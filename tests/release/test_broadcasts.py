@@ -13,7 +13,7 @@ from rafthttp.features.queues.broadcast_values import (
 )
 from rafthttp.state.sessions.client_versions import Versions
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 FORMS = ["dataclass", "model"]
 

@@ -7,7 +7,7 @@ import pytest
 
 from harness.releases.clusters import APPLICATIONS, HAS_NEW_RULES, TOO_OLD
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 
 def test_the_release_replays_all_that_todays_code_writes_before_the_activation(

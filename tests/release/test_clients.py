@@ -13,7 +13,7 @@ from harness.releases.clusters import KeyValueCluster, TypedCluster
 from rafthttp import Client
 from rafthttp.version import VERSION
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 
 def use_client(library, cluster):
@@ -93,7 +93,6 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
             assert "correct" in cluster.command_line(server, member, "inspect", backup)
 
 
-@pytest.mark.gate
 def test_a_client_stays_with_earlier_members_and_follows_their_new_cluster(
     release, tmp_path, monkeypatch, caplog
 ):

@@ -7,7 +7,7 @@ import pytest
 
 from harness.releases.clusters import TypedCluster
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 ANSWERS = """
 import sys

@@ -10,7 +10,7 @@ import pytest
 from harness.releases.clusters import DIFFERS, HAS_NEW_RULES, TypedCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 COURIER = {"IS_COURIER = False": "IS_COURIER = True"}
 STAMPS = {

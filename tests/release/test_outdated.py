@@ -7,7 +7,7 @@ import pytest
 from harness.releases.clusters import TypedCluster
 from rafthttp.state.builtin.versions import OLDEST_SERVED
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 STEPS = "take a backup, stop all members, upgrade the members and clients, and start them"
 

@@ -19,7 +19,7 @@ def major_and_minor(version):
     return tuple(map(int, version.split(".")[:2]))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_builds_at_the_same_time_all_get_the_files_of_the_commit(tmp_path):
     git(tmp_path, "init")
     git(tmp_path, "fetch", "--depth=1", ROOT, PREVIOUS)

@@ -4,7 +4,7 @@ import pytest
 
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 
 class RawCluster(TypedCluster):

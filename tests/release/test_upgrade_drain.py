@@ -9,7 +9,7 @@ import pytest
 from harness.releases.clusters import DIFFERS, TypedCluster
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 DRAIN = ("rafthttp", "release", "pause", "--drain")
 RUNS_UNFINISHED = 5

@@ -14,7 +14,7 @@ from harness.hosts import Hosts, gunicorn, supervised, uvicorn
 from harness.releases.library import Library
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("real_starts")]
 
 # uvicorn gives up a reload if a new worker needs over 5 s, as on a busy machine.
 UVICORN = uvicorn("--timeout-worker-healthcheck", "60", workers=2)

@@ -17,7 +17,7 @@ from harness.releases.clusters import TypedCluster
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 
 class Depot(TypedCluster):

@@ -5,7 +5,7 @@ import pytest
 from harness.releases.billing import BillingCluster
 from harness.releases.clusters import TypedCluster
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 MARKED = {
     "class PostOffice(": "import typing, rafthttp\nclass PostOffice(",

@@ -16,7 +16,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 
 class ParcelOffice(TypedCluster):

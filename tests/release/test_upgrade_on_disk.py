@@ -6,7 +6,7 @@ import pytest
 
 from harness.releases.clusters import APPLICATIONS
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 
 def test_a_database_gets_each_command_once_from_both_versions(release, today, tmp_path):

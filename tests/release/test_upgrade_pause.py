@@ -9,7 +9,7 @@ import pytest
 from harness.releases.clusters import DIFFERS, TypedCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 EUROS = {"HAS_EUROS = False": "HAS_EUROS = True"}
 

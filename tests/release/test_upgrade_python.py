@@ -6,7 +6,7 @@ from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import PREVIOUS_OLDEST_PYTHON, build_on_oldest_python
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
 
 
 def test_members_change_their_python_under_writes_and_go_back_under_a_hold(today, tmp_path_factory):

@@ -6,7 +6,7 @@ import pytest
 
 from harness.releases.clusters import APPLICATIONS, DIFFERS, TypedCluster
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 
 def test_a_key_matches_across_the_upgrade_and_then_across_a_rename(release, today, tmp_path):

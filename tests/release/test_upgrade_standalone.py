@@ -19,7 +19,7 @@ from rafthttp.features.queues import calls
 from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.version import VERSION
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 PAGE = "docs/upgrade.md"
 FIRST = "10.0.0.1:8100"

@@ -11,7 +11,7 @@ from harness.processes import preloads
 from harness.releases.clusters import TypedCluster
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 
 class PostOffice(TypedCluster):

@@ -5,7 +5,7 @@ import pytest
 from harness.releases.clusters import TypedCluster
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 TRACED_TASK = """
 from opentelemetry import trace

@@ -79,7 +79,7 @@ async def test_every_node_calls_reads_and_gets_exceptions_as_themselves(tmp_path
             assert caught.value.status_code == 409
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_each_call_is_applied_once_while_leaders_come_and_go(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:
         answers: list[int] = []
@@ -111,7 +111,7 @@ async def test_each_call_is_applied_once_while_leaders_come_and_go(tmp_path: Pat
         assert len(known) + 3 <= total <= len(answers) + 3
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_a_request_with_a_key_is_applied_once_and_answered_again(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:

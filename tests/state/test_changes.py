@@ -37,7 +37,7 @@ def booked(index: int, seat: str) -> Change:
     return Change(index, "book", {"seat": seat, "user": "ann"})
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_an_iterator_resumes_on_another_member(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:
@@ -75,7 +75,7 @@ class NextSeats(Seats):
     prices: dict[str, int]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_snapshot_of_a_newer_leader_reaches_an_old_follower_and_its_iterator(
     tmp_path: Path,
 ) -> None:

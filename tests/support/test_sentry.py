@@ -73,7 +73,7 @@ result = statuses, [event["exception"]["values"][-1]["value"] for event in event
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("logging", ["logged", pytest.param("default", marks=pytest.mark.wide)])
 @pytest.mark.parametrize("site", SITES)
 def test_an_outage_makes_one_event_a_minute(site, logging, tmp_path):

@@ -214,7 +214,7 @@ def peak_bytes(count):
         tracemalloc.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_memory_does_not_grow_with_the_items_of_a_field(monkeypatch):
     monkeypatch.setattr(fields, "_ITEMS_MAX", 100)
     peak_bytes(1)

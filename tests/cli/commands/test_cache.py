@@ -86,7 +86,7 @@ def site(tmp_path, capsysbinary, own_adapters, project):
         yield Site(nodes.running[0], tmp_path / "secret", client, capsysbinary)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("params", "options", "namespace", "head"),
     [

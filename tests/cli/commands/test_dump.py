@@ -141,7 +141,7 @@ def test_an_unwritable_temporary_file_is_not_blamed_on_the_backup(dump, backup, 
     assert "Set TMPDIR" in error
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_reader_that_has_ended_causes_no_error_text(backup):
     reading, writing = os.pipe()
     os.close(reading)

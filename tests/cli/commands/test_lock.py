@@ -103,6 +103,7 @@ async def test_the_list_reads_all_pages(tmp_path, capsys, monkeypatch):
         assert [json.loads(line)["name"] for line in lines] == ["", "a", "ab", "b", "c"]
 
 
+@pytest.mark.wide
 async def test_a_full_page_of_the_longest_names_is_listed(tmp_path, capsys):
     names = [f"{number:04}" + "\U0001f512" * 1020 for number in range(command.LISTED_MAX)]
     async with operating(tmp_path, capsys) as operator:
@@ -269,6 +270,7 @@ async def test_the_key_of_administrators_releases_and_another_secret_does_not(tm
         assert operator.revoked() == [fence]
 
 
+@pytest.mark.wide
 async def test_each_listed_name_releases_its_own_lock(tmp_path, capsys):
     rng = random.Random(1)
     pieces = ["-", "a", "\xa0", "\n", "\x1b", "\u202e", "é", "/", ":", "'"]

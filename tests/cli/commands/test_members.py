@@ -55,7 +55,7 @@ async def test_a_member_is_made_leader_and_removed_by_its_url(tmp_path, monkeypa
             assert request.call_args.args[1] == member.id != member.address
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_backup_with_a_short_timeout_says_that_its_member_has_left(tmp_path, capsys):
     async with TypedNodes(tmp_path, Empty, 3) as nodes:
         node = nodes.running[0]

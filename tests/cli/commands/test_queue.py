@@ -54,7 +54,7 @@ async def operating(directory, capsys, size=1):
         yield Operator(nodes, directory, capsys), nodes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         run, node = operator.run, operator.node

@@ -53,7 +53,7 @@ def run(tmp_path, capsys):
     return run
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_deleted_values_of_the_state_the_cache_and_queues_leave_each_member(tmp_path, run):
     async with TypedNodes(tmp_path, Users) as nodes:
         first = nodes.running[0]
@@ -155,7 +155,7 @@ async def test_all_erases_on_voters_and_others_and_names_a_member_that_is_down(t
         assert files_with(tmp_path, PRIVATE) == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_that_has_left_says_to_destroy_its_directory(tmp_path, run, caplog):
     caplog.set_level(logging.INFO, "rafthttp.node")
     async with TypedNodes(tmp_path, Users) as nodes:
@@ -277,7 +277,6 @@ async def test_no_write_is_lost_while_all_members_erase(tmp_path, run):
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_a_killed_member_of_the_key_value_service_erases_and_is_killed_again(tmp_path):
     with KeyValueCluster(tmp_path) as cluster:
         cluster.start(TODAY)
@@ -300,7 +299,6 @@ def test_a_killed_member_of_the_key_value_service_erases_and_is_killed_again(tmp
 
 
 @pytest.mark.wide
-@pytest.mark.process
 def test_all_also_erases_on_members_of_the_previous_release(tmp_path, capsys):
     with KeyValueCluster(tmp_path) as cluster:
         cluster.start(build(PREVIOUS))

@@ -36,7 +36,7 @@ async def take(who, name, served):
         served.append(name)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_waiters_write_nothing_while_they_wait_and_are_served_in_order(monkeypatch):
     async def wait(number):
         async with client.lock("x", ttl=600):

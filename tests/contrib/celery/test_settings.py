@@ -115,7 +115,7 @@ def test_the_timeout_of_a_retry_policy_ends_the_wait(timeout, gives_up):
     assert backend.ensure(lambda: find_patience().gives_up(), ()) is gives_up
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @given(st.booleans(), st.integers(1, 1000), st.integers(2, 60))
 def test_options_mean_the_same_in_the_url(lowest_first, deliveries, ttl):
     query = f"lowest_priority_first={lowest_first}&DELIVERIES_MAX={deliveries}&consumer_ttl={ttl}s"

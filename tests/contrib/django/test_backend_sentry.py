@@ -38,6 +38,7 @@ def meaning_of(location):
     return parse_addresses(members, "the URL"), app, options
 
 
+@pytest.mark.wide
 def test_each_spelling_works_and_keeps_its_meaning(tmp_path):
     readable = [PRINTED, f"{PRINTED}/shop?timeout=20", "rafthttp://", "rafthttp://127.0.0.1:1"]
     others = [

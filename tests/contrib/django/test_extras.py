@@ -36,7 +36,7 @@ async def open_cache(directory, has_foreign_value):
         yield cache
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("has_foreign_value", [False, True])
 async def test_one_of_many_callers_gets_a_mutex(has_foreign_value, tmp_path):
     async with open_cache(tmp_path, has_foreign_value) as cache:
@@ -50,7 +50,7 @@ async def test_one_of_many_callers_gets_a_mutex(has_foreign_value, tmp_path):
             assert await cache.adelete("k")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("has_foreign_value", [False, True])
 async def test_callers_that_begin_a_counter_together_lose_no_count(has_foreign_value, tmp_path):
     async with open_cache(tmp_path, has_foreign_value) as cache:

@@ -571,7 +571,7 @@ def test_the_command_refuses_a_bad_argument(argument, text):
         call_command(Command(), argument)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_cache_needs_no_tasks():
     code = "import sys; from rafthttp.contrib.django import Cache; print(*sys.modules)"
     loaded = set(Program.check_output([sys.executable, "-c", code], text=True).split())

@@ -144,7 +144,7 @@ def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     simulate(scenario, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_idle_cluster_removes_an_expired_key_with_one_entry_and_then_writes_nothing():
     async def scenario(cluster):
         leader = await cluster.leader()
@@ -163,7 +163,7 @@ def test_an_idle_cluster_removes_an_expired_key_with_one_entry_and_then_writes_n
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_key_that_a_read_has_found_expired_stays_away_when_all_clocks_go_back():
     async def scenario(cluster):
         leader = await cluster.leader()
@@ -181,7 +181,7 @@ def test_a_key_that_a_read_has_found_expired_stays_away_when_all_clocks_go_back(
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_key_expires_while_the_cluster_is_down():
     async def scenario(cluster):
         await cluster.use(cluster.all[0], lambda cache: cache.set("a", 1, 3600))
@@ -193,7 +193,7 @@ def test_a_key_expires_while_the_cluster_is_down():
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("error", [-3600, YEAR])
 def test_keys_last_their_ttl_while_and_after_a_leader_has_a_wrong_clock(error):
     async def scenario(cluster):
@@ -229,7 +229,7 @@ def test_a_follower_whose_clock_is_ahead_expires_nothing_and_asks_the_log_once()
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_without_a_quorum_only_a_stale_read_is_answered():
     async def scenario(cluster):
         alone, *others = cluster.all
@@ -247,7 +247,7 @@ def test_without_a_quorum_only_a_stale_read_is_answered():
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_members_warn_once_when_two_clocks_have_moved_the_log_ahead(monkeypatch):
     skews = []
     monkeypatch.setattr(log_clock, "_report_skew", skews.append)
@@ -266,7 +266,7 @@ def test_members_warn_once_when_two_clocks_have_moved_the_log_ahead(monkeypatch)
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_stale_read_has_the_writes_that_its_host_has_answered():
     async def work(node):
         for number in range(10):
@@ -282,7 +282,7 @@ def test_a_stale_read_has_the_writes_that_its_host_has_answered():
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_stale_read_on_a_follower_whose_clock_is_ahead_finds_a_live_key():
     async def scenario(cluster):
         leader, follower, _ = cluster.all
@@ -295,7 +295,7 @@ def test_a_stale_read_on_a_follower_whose_clock_is_ahead_finds_a_live_key():
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("error", [-3600, 3600])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_one_wrong_clock_neither_ends_a_key_nor_brings_one_back(error, restarts):
@@ -315,7 +315,7 @@ def test_one_wrong_clock_neither_ends_a_key_nor_brings_one_back(error, restarts)
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("stop", [None, 0, 1800, 7200])
 @pytest.mark.parametrize("leads", [False, True])
 def test_keys_last_their_ttl_if_a_new_process_has_a_clock_that_is_behind(stop, leads):
@@ -343,7 +343,7 @@ def test_keys_last_their_ttl_if_a_new_process_has_a_clock_that_is_behind(stop, l
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_first_key_after_a_long_stop_lasts_its_ttl():
     async def scenario(cluster):
         await cluster.use(cluster.all[0], lambda cache: cache.set("first", 1))
@@ -358,7 +358,7 @@ def test_the_first_key_after_a_long_stop_lasts_its_ttl():
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_write_that_the_copy_never_gets_holds_up_only_stale_reads_of_its_key():
     async def scenario(cluster):
         leader, follower, third = cluster.all

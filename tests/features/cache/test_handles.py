@@ -172,7 +172,7 @@ def client_key(node):
     return role_key(node._runner.settings.secret_file.read_text().split()[0], Role.CLIENT)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_node_without_a_class_can_get_one_later(tmp_path):
     class Tally(StateMachine):
         count: int
@@ -190,7 +190,7 @@ async def test_a_node_that_cannot_have_a_cache_says_why():
         await Node(EmptyFSM()).cache.get("key")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.cache.set("first", 1)
@@ -212,7 +212,7 @@ async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
         assert await node.cache.get("key") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_data_of_a_node_without_a_class_can_be_recovered(tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.cache.set("key", "kept")

@@ -132,7 +132,7 @@ def test_the_upgrade_keeps_all_keys_in_their_order_and_they_age_out(monkeypatch,
     assert "tasks" not in copies.state.pool_bytes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(
     ("name", "holds"),

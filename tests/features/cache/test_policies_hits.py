@@ -83,7 +83,7 @@ def hits_of_state(reads, live_name, dead_name):
     return hits
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("prefixes", [("django", "django"), ("django:2", "django:1")])
 @pytest.mark.parametrize(
     ("load", "kind"),

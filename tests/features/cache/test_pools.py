@@ -209,7 +209,7 @@ def test_keys_keep_their_ages_when_their_namespace_joins_a_pool(monkeypatch):
     assert list_ages() == ages
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(2))
 def test_the_sums_stay_exact_and_copies_stay_equal(seed):
     rng, copies = random.Random(seed), Copies()

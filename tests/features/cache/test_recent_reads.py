@@ -117,7 +117,7 @@ async def test_reads_of_clients_count():
         await check_that_only_these_outlive_a_flood(node, KEYS[:2])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_reads_of_the_leader_and_of_followers_count(tmp_path):
     async with TypedNodes(tmp_path, Empty) as nodes:
         await space(nodes.running[0]).set_many(VALUES)

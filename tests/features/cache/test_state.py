@@ -11,7 +11,7 @@ from rafthttp.features.cache import state
 from rafthttp.state.expiring import REMOVALS_MAX
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(8))
 def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     rng, copies = random.Random(seed), Copies()
@@ -140,7 +140,7 @@ def test_a_write_of_an_earlier_release_does_not_lower_a_limit_that_was_raised():
         assert len(earlier.get_many(keys)) == count
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_keys_with_long_ttls_share_few_slots_and_are_removed_soon_after_their_deadline():
     rng, copies = random.Random(0), Copies()
     ttls = {str(number): 2 ** rng.uniform(14, 20) for number in range(1500)}

@@ -78,7 +78,7 @@ def test_a_sliding_window_weighs_the_previous_hits_as_limits_does(seed: int) -> 
             hits.append((now, amount))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_crowded_moving_window_stays_small_and_errs_only_by_refusing_briefly() -> None:
     rng, space, window, limit = random.Random(0), Namespace(), 10**9, 9000
     step = window // 4096 + 1

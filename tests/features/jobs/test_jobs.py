@@ -76,7 +76,7 @@ async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_pat
         assert len(begun) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_each_scheduled_run_is_done_once_and_knows_when_it_was_due(tmp_path: Path) -> None:
     runs: list[datetime] = []
 

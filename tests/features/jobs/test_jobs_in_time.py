@@ -94,6 +94,7 @@ def lines(caplog):
     return [one.getMessage() for one in caplog.records if one.name == "rafthttp.jobs"]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("options", [{}, {"once": True}, {"every": 2}])
 def test_the_pauses_hold_for_the_whole_cluster_although_clocks_differ(cluster, options, caplog):
     async def main():
@@ -153,6 +154,7 @@ def test_a_pause_is_not_cut_short_by_a_restart_of_all_servers(cluster):
     assert status.next_run is None
 
 
+@pytest.mark.wide
 def test_after_a_crash_another_server_begins_the_run_again_after_the_ttl(cluster):
     async def main():
         cluster.work = asyncio.Event().wait
@@ -169,6 +171,7 @@ def test_after_a_crash_another_server_begins_the_run_again_after_the_ttl(cluster
     assert (status.outcome, status.runs_on) == ("running", cluster.attempts[1].host.id)
 
 
+@pytest.mark.wide
 def test_an_overrun_is_logged_and_then_the_latest_run_begins(cluster, caplog):
     async def main():
         cluster.work = lambda: asyncio.sleep(5 if len(cluster.attempts) == 1 else 0)
@@ -185,6 +188,7 @@ def test_an_overrun_is_logged_and_then_the_latest_run_begins(cluster, caplog):
     assert "still busy with its run of 2023-11-14 22:30:02+00:00, and the next run is due" in line
 
 
+@pytest.mark.wide
 def test_without_retry_each_run_begins_in_time_and_no_line_promises_more(cluster, caplog):
     async def main():
         cluster.work = asyncio.Event().wait
@@ -244,6 +248,7 @@ def test_a_rollback_does_not_make_up_for_a_time_of_the_old_schedule(cluster):
     assert cluster.dues() == ["30:02", "30:09"]
 
 
+@pytest.mark.wide
 def test_the_latest_run_is_made_up_for_if_all_were_down(cluster):
     async def main():
         await cluster.release(cron="4,6 30 * * * *")
@@ -271,6 +276,7 @@ def test_while_servers_have_two_schedules_each_time_of_either_runs_once(cluster)
     assert cluster.dues() == [f"30:{due:02}" for due in (2, 3, 4, 6, 8, 9, 10, 12, 14)]
 
 
+@pytest.mark.wide
 def test_a_run_that_a_release_interrupts_begins_again_with_the_same_due(cluster):
     async def main():
         cluster.work = asyncio.Event().wait
@@ -343,6 +349,7 @@ def test_a_release_begins_no_run_that_was_given_up_and_shows_none_as_next(cluste
     assert next_run is None or next_run % 3600 in (0, 1802)
 
 
+@pytest.mark.wide
 def test_a_run_that_fails_during_a_rolling_release_is_left_to_the_old_schedule(cluster):
     async def main():
         cluster.work = fail
@@ -354,6 +361,7 @@ def test_a_run_that_fails_during_a_rolling_release_is_left_to_the_old_schedule(c
     assert {one.host for one in cluster.attempts} == {cluster.hosts.all[2]}
 
 
+@pytest.mark.wide
 def test_a_run_that_a_release_interrupts_is_tried_until_it_is_done(cluster):
     async def main():
         cluster.work = hang
@@ -368,6 +376,7 @@ def test_a_run_that_a_release_interrupts_is_tried_until_it_is_done(cluster):
     assert cluster.dues() == ["30:02"] * 4
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("every", [timedelta(days=36500), timedelta.max])
 def test_an_interval_that_is_longer_than_the_time_since_1970_waits(cluster, every):
     async def main():
@@ -379,6 +388,7 @@ def test_an_interval_that_is_longer_than_the_time_since_1970_waits(cluster, ever
     assert (status.outcome, status.next_run) == (None, every.total_seconds())
 
 
+@pytest.mark.wide
 def test_a_server_that_has_restarted_does_not_show_its_old_attempt_as_running(cluster):
     async def main():
         cluster.work = hang

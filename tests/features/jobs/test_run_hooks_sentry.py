@@ -56,7 +56,7 @@ result = [
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_user_of_a_run_is_in_the_event_of_its_failure_and_in_no_other(tmp_path):
     set_up = block("docs/operate/metrics.md", "sentry_sdk.init")
     *of_runs, of_visit = run_beside_sentry(set_up + PROGRAM, tmp_path)

@@ -9,7 +9,7 @@ from harness.state.paused_shops import CentShop, EuroShop
 from rafthttp.features.drained_runs import list_job_runs
 from rafthttp.features.jobs.runner import JobRunner
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 KINDS = {
     "every": {"every": 5},

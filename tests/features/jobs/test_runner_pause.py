@@ -54,6 +54,7 @@ async def finish(shops):
     assert (attempt.ending, attempt.failures) == ("done", 0)
 
 
+@pytest.mark.wide
 def test_a_job_outlasts_its_timeout_in_a_pause_and_goes_on_afterwards(shops, runs):
     async def main():
         await request_run_in_pause(shops)
@@ -65,6 +66,7 @@ def test_a_job_outlasts_its_timeout_in_a_pause_and_goes_on_afterwards(shops, run
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_job_that_fails_by_a_pause_runs_again_only_after_it(shops, runs):
     async def main():
         shops.work = call_outside_run

@@ -104,7 +104,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert refused.value.outcome is Outcome.DEFINITE
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_a_node_that_stops_gives_its_locks_back_at_once(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:

@@ -188,7 +188,7 @@ def test_an_int_is_converted_although_it_could_stand_for_a_float():
     assert signature.read(signature.write([3.0], {}), table) == (3.0,)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_start_warns_if_the_mark_is_deleted_while_messages_need_it(tmp_path, caplog):
     @dataclass
     class Clean:

@@ -65,6 +65,7 @@ def status_of_queues(shops):
     return "\n".join(describe(msgspec.to_builtins(summarize_queues(shops.state, 0))))
 
 
+@pytest.mark.wide
 def test_tasks_wait_undelivered_and_begin_with_the_entry_that_ends_the_drain(shops, runs):
     async def main():
         await start(shops)
@@ -83,6 +84,7 @@ def test_tasks_wait_undelivered_and_begin_with_the_entry_that_ends_the_drain(sho
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_running_task_goes_on_and_the_one_that_it_enqueues_waits(shops, runs):
     async def work(node):
         await asyncio.sleep(5)
@@ -105,6 +107,7 @@ def test_a_running_task_goes_on_and_the_one_that_it_enqueues_waits(shops, runs):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_delivery_that_arrives_after_the_drain_goes_back_without_an_attempt(
     shops, runs, monkeypatch
 ):
@@ -127,6 +130,7 @@ def test_a_delivery_that_arrives_after_the_drain_goes_back_without_an_attempt(
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_task_expires_during_a_drain(shops, runs):
     async def main():
         await start(shops)
@@ -162,6 +166,7 @@ def test_the_queues_of_adapters_deliver_and_count_as_no_run(shops):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_delayed_entry_ends_neither_a_later_drain_nor_one_with_a_pause(shops):
     def write(command, index):
         return shops.on(2, lambda node: node._typed.calls.call(command, (index,), {}))
@@ -182,6 +187,7 @@ def test_a_delayed_entry_ends_neither_a_later_drain_nor_one_with_a_pause(shops):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_drain_outlasts_restarts_and_the_new_release_runs_the_task_once(shops, runs):
     async def main():
         await start(shops)
@@ -200,6 +206,7 @@ def test_a_drain_outlasts_restarts_and_the_new_release_runs_the_task_once(shops,
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_without_a_pause_a_release_that_needs_a_trial_begins_no_task(shops, runs, caplog):
     async def main():
         await start(shops)
@@ -221,6 +228,7 @@ def test_without_a_pause_a_release_that_needs_a_trial_begins_no_task(shops, runs
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("phase", ["pause", "drain"])
 def test_a_task_without_a_process_is_reported_only_after_the_deployment(shops, phase, caplog):
     async def main():

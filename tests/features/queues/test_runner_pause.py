@@ -66,6 +66,7 @@ async def finish(shops):
     return await shops.hosts.until(find_done_queue, "the task is done")
 
 
+@pytest.mark.wide
 def test_a_task_outlasts_its_timeout_in_a_pause_and_goes_on_afterwards(shops, runs):
     async def main():
         await begin_waiting_task(shops, runs)
@@ -77,6 +78,7 @@ def test_a_task_outlasts_its_timeout_in_a_pause_and_goes_on_afterwards(shops, ru
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_task_that_hangs_after_the_pause_still_times_out(shops, runs):
     async def work(*call):
         await Node.call(*call)
@@ -93,6 +95,7 @@ def test_a_task_that_hangs_after_the_pause_still_times_out(shops, runs):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "work",
     [
@@ -115,6 +118,7 @@ def test_a_task_that_fails_by_a_pause_runs_again_only_after_it(shops, runs, work
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("lock_seconds", [None, 0.1])
 def test_a_task_that_waits_for_the_lock_of_a_paused_one_loses_no_attempt(shops, runs, lock_seconds):
     async def work(node, command, amount):
@@ -137,6 +141,7 @@ def test_a_task_that_waits_for_the_lock_of_a_paused_one_loses_no_attempt(shops, 
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_an_error_after_the_pause_counts_although_the_task_has_waited(shops, runs):
     async def work(*call):
         await Node.call(*call)
@@ -165,6 +170,7 @@ def test_another_error_counts_in_a_pause_too(shops, runs):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("groups", "is_killed"),
     [
@@ -192,6 +198,7 @@ def test_a_waiting_task_runs_in_the_new_release_without_a_loss(
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_a_release_that_awaits_its_activation_takes_and_sends_none_of_its_values(shops, runs):
     async def receive(node):
         return await anext(node.subscribe("paid", Price))

@@ -14,7 +14,7 @@ from rafthttp import Client, Config, Node, ResultUnavailableError, recover_clust
 from rafthttp.features.queues import calls
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 
 @pytest.mark.parametrize("attempts", [1, 100], ids=["revived dead letter", "retry"])

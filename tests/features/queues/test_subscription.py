@@ -124,7 +124,7 @@ async def test_a_subscription_ends_with_the_web_server_and_when_nothing_refers_t
             assert [one async for one in values] == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_one_order_holds_across_a_change_of_leader(tmp_path):
     async with TypedNodes(tmp_path, Empty) as nodes:

@@ -460,7 +460,7 @@ def test_a_replay_can_tell_whether_a_command_has_enqueued():
         results([print])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_the_limit_of_concurrent_runs_holds_in_the_whole_cluster(tmp_path):
     running, ended, most, gate = [], [], [], asyncio.Event()

@@ -236,7 +236,7 @@ async def test_a_copy_that_keeps_failing_is_loaded_again_after_growing_pauses(
     assert "loads the state again in 0.004 s" in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seed",
     [

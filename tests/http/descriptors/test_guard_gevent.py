@@ -29,7 +29,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_guard_notices_a_connection_under_gevent():
     command = [sys.executable, "-c", PROGRAM]
     assert Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS) == "True\n"

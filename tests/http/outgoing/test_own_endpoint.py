@@ -281,6 +281,7 @@ def only_requests(node):
     return Starlette(routes=[Route("/raft", node.asgi)])
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("make_state", [Recorder, lambda: StateMachine], ids=["bytes", "typed"])
 async def test_a_node_that_leads_leaves_behind_its_closed_port(tmp_path, make_state):
     write_secret(tmp_path / "secret", new_secret())

@@ -102,6 +102,7 @@ def describe(members):
     return members.apply_call_of(writer, type(writer.state).describe)
 
 
+@pytest.mark.wide
 def test_the_activation_restores_all_classes_although_the_earlier_rules_are_kept():
     shop, classes = declare(2)
     before = attributes_of(classes)
@@ -129,6 +130,7 @@ def test_a_copy_that_is_freed_before_the_activation_restores_them():
     assert attributes_of(classes) == before
 
 
+@pytest.mark.wide
 def test_the_switches_stay_for_another_cluster_in_the_process():
     shop, classes = declare(2)
     before = attributes_of(classes)
@@ -142,6 +144,7 @@ def test_the_switches_stay_for_another_cluster_in_the_process():
     assert attributes_of(classes) == before
 
 
+@pytest.mark.wide
 def test_a_replay_gets_the_switches_again():
     shop, classes = declare(2)
     before = attributes_of(classes)
@@ -167,6 +170,7 @@ def test_rules_that_were_replaced_still_build_the_earlier_values():
     assert attributes_of(classes) == before
 
 
+@pytest.mark.wide
 def test_the_patch_of_another_library_on_top_of_ours_stays():
     shop, (_, label, *_) = declare(2)
     members = deploy(shop)

@@ -84,6 +84,7 @@ async def orders_in_backup(path, directory):
         return await orders(node)
 
 
+@pytest.mark.wide
 async def test_a_replay_that_differs_takes_the_state_of_another_member(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "large", 20)
@@ -104,6 +105,7 @@ async def test_a_replay_that_differs_takes_the_state_of_another_member(tmp_path,
         assert "answers no reads" not in caplog.text
 
 
+@pytest.mark.wide
 async def test_a_member_repairs_the_commands_that_follow_its_first_round(
     tmp_path, caplog, monkeypatch
 ):
@@ -130,6 +132,7 @@ async def test_a_member_repairs_the_commands_that_follow_its_first_round(
         assert [(await node.read()).balances for node in nodes.running.values()] == [[70]] * 3
 
 
+@pytest.mark.wide
 async def test_a_request_from_before_a_start_does_not_say_what_the_member_has_missed(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "first", 1)
@@ -148,6 +151,7 @@ async def test_a_request_from_before_a_start_does_not_say_what_the_member_has_mi
         assert guard._start.has_missed(missed_index, missed_index)
 
 
+@pytest.mark.wide
 async def test_a_repair_under_writes_loses_none_of_them(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "large", 20)
@@ -213,6 +217,7 @@ async def test_if_every_replay_differs_the_members_vote_and_answer_nothing(
             assert await orders(node) == ([] if way_out == "accept" else ["large"])
 
 
+@pytest.mark.wide
 async def test_two_replays_that_no_sample_refutes_yield_to_the_member_without_one(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "open_accounts", 100)
@@ -256,6 +261,7 @@ async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path,
             assert (list(state.orders), state.balances) == (["large", "later"], [70])
 
 
+@pytest.mark.wide
 async def test_one_member_that_has_stopped_cleanly_repairs_two_that_have_crashed(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "large", 20)
@@ -269,6 +275,7 @@ async def test_one_member_that_has_stopped_cleanly_repairs_two_that_have_crashed
         assert await orders(await nodes.start(1, release(9))) == ["large", "later"]
 
 
+@pytest.mark.wide
 async def test_followers_that_stopped_before_the_leader_yield_to_its_snapshot(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "small", 3)
@@ -327,6 +334,7 @@ async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_mean
         assert guard.condition is CopyCondition.REPLAY_DIFFERS
 
 
+@pytest.mark.wide
 async def test_a_right_replay_does_not_yield_to_a_canary(tmp_path, monkeypatch):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "small", 3)
@@ -357,6 +365,7 @@ async def differing_canary(nodes):
     return number, canary
 
 
+@pytest.mark.wide
 async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator_repairs_it(
     tmp_path, caplog, capsys
 ):
@@ -401,6 +410,7 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
     assert "large" not in await orders_in_backup(backup, tmp_path / "restored")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("is_disk_slow", [False, True])
 async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
     tmp_path, caplog, monkeypatch, is_disk_slow
@@ -439,6 +449,7 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
         assert CopyCondition.USABLE not in cleared
 
 
+@pytest.mark.wide
 async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):
     verdicts = []
 
@@ -471,6 +482,7 @@ async def ready(nodes, number):
     return node
 
 
+@pytest.mark.wide
 async def test_going_back_heals_a_canary(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         number, _ = await differing_canary(nodes)
@@ -519,6 +531,7 @@ async def test_an_outvoted_leader_does_not_follow_the_majority_with_its_release(
             assert ("large" in await orders(node)) == (decision == "keep the order")
 
 
+@pytest.mark.wide
 async def test_a_recovery_refuses_a_copy_that_was_outvoted(tmp_path, monkeypatch):
     async with TypedNodes(tmp_path, release()) as nodes:
         number, canary = await differing_canary(nodes)
@@ -561,6 +574,7 @@ async def crash_withheld(nodes, number):
     await nodes.stop(number)
 
 
+@pytest.mark.wide
 async def test_three_different_copies_are_reported_and_go_on_answering(tmp_path, caplog):
     nodes = TypedNodes(tmp_path, release())
     try:
@@ -586,6 +600,7 @@ def leaders(nodes):
     return [node for node in nodes.running.values() if node.health() is not None]
 
 
+@pytest.mark.wide
 async def test_another_result_gives_a_warning_and_a_whole_comparison(tmp_path, caplog):
     nodes = TypedNodes(tmp_path, release())
     try:
@@ -609,6 +624,7 @@ async def test_another_result_gives_a_warning_and_a_whole_comparison(tmp_path, c
         await nodes.close()
 
 
+@pytest.mark.wide
 async def test_a_repair_from_a_wrong_source_changes_nothing(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "a", 1)
@@ -625,6 +641,7 @@ async def test_a_repair_from_a_wrong_source_changes_nothing(tmp_path):
         assert await orders(node) == ["a"]
 
 
+@pytest.mark.wide
 async def test_a_second_repair_is_refused_while_one_runs(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "a", 1)
@@ -638,6 +655,7 @@ async def test_a_second_repair_is_refused_while_one_runs(tmp_path):
         assert list(Path(await first).parent.iterdir()) == [Path(first.result())]
 
 
+@pytest.mark.wide
 async def test_changes_end_and_jobs_wait_on_a_withheld_copy(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "small", 3)

@@ -179,7 +179,7 @@ def test_the_librarys_commands_cause_no_snapshot_by_time_also_after_a_restart(co
     run_site(script, count, application)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_command_that_was_replayed_after_a_crash_gets_its_snapshot_by_time():
     async def script(site):
         await site.on_leader(lambda node: node.raft.snapshot())
@@ -238,7 +238,7 @@ async def test_an_emptied_member_gets_a_snapshot_that_was_taken_for_it(tmp_path,
             await call(leader, "order", f"larger{_}", 30)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_no_further_snapshots_are_taken_for_a_member_that_is_down(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "first", 1)
@@ -276,7 +276,7 @@ async def test_a_release_with_oldest_starts_on_a_new_disk(tmp_path, monkeypatch)
         assert (await node.read()).notes == ["a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_new_member_gets_the_log_with_a_warning_if_no_snapshot_can_be_taken(
     tmp_path, caplog
 ):

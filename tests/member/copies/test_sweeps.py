@@ -113,7 +113,7 @@ async def test_a_sole_server_still_finds_an_old_item_that_a_worker_has_changed(m
         await until(lambda: copy.state.taken[3] == "3", "the copy is loaded again")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_sole_server_with_workers_compares_nothing_after_heartbeats(long_sweeps):
     async def script(site):
         site.leader.node._runner.running.agreement.watch_worker_copies(lambda: True)

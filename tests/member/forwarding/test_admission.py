@@ -60,8 +60,8 @@ class Link:
         (8, 0.002, SIZE),
         (8, 0.2, SIZE),
         (20, 0.002, SIZE),
-        pytest.param(100, 0.002, 20, marks=pytest.mark.slow),
-        pytest.param(100, 0.1, 1024, marks=pytest.mark.slow),
+        pytest.param(100, 0.002, 20, marks=pytest.mark.wide),
+        pytest.param(100, 0.1, 1024, marks=pytest.mark.wide),
     ],
 )
 def test_ten_times_the_load_is_stored_at_the_full_rate_or_refused_soon(rate, latency, size, stages):

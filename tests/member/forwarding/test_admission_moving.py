@@ -184,7 +184,7 @@ async def test_a_burst_may_use_most_of_a_short_timeout():
     assert [error for error, _ in ends] == [None] * 360  # they take 1.8 s
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @in_virtual_time
 async def test_a_client_that_is_slow_only_while_it_makes_its_calls_refuses_none():
     disk = Disk(0.02)

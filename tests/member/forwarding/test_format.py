@@ -56,7 +56,7 @@ def test_a_long_timeout_stays_long(timeout: float) -> None:
     assert min(timeout, 30 * 86400) <= got <= timeout
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @given(st.lists(RESULTS, max_size=5))
 def test_results_keep_their_values(results: list[Any]) -> None:
     assert messages.decode_answers(messages.encode_answers(results), len(results)) == results

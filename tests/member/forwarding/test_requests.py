@@ -136,7 +136,7 @@ async def applied(members: list[Member]) -> list[bytes]:
     return commands
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() -> None:
     async with cluster(sessions=False) as members:
         leader, follower = members[0], members[1].node
@@ -151,7 +151,7 @@ async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() ->
         assert await applied(members) == [b"first", b"a", b"a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_without_sessions_an_answer_that_is_cut_off_comes_with_the_receipt() -> None:
     async with cluster(sessions=False) as members:
         leader, follower = members[0], members[1].node
@@ -162,7 +162,7 @@ async def test_without_sessions_an_answer_that_is_cut_off_comes_with_the_receipt
         assert await applied(members) == [b"first", b"a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -190,7 +190,7 @@ async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
         assert leader.node.raft.last_index == index + 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -> None:
     """The former leader is frozen: it holds the connection, and does not answer."""
     async with cluster() as members:
@@ -214,7 +214,7 @@ async def test_a_lost_answer_to_the_opening_of_a_session_opens_another() -> None
         assert await applied(members) == [b"a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_command_without_an_answer_at_its_deadline_has_an_unknown_outcome() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -267,7 +267,7 @@ async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
         assert Counter(await applied(members[2:])) == Counter(names)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_request_id_is_known_on_every_node() -> None:
     async with cluster() as members:
         nodes = [member.node for member in members]
@@ -300,7 +300,7 @@ async def test_another_payload_under_the_same_request_id_is_refused_on_every_nod
         assert await applied(members) == [b"a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_repeated_request_gets_the_first_exception_too() -> None:
     async with cluster() as members:
         with pytest.raises(KeyError):
@@ -311,7 +311,7 @@ async def test_a_repeated_request_gets_the_first_exception_too() -> None:
         assert await applied(members) == [b"raise"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_client_of_the_application_can_number_its_requests_itself() -> None:
     async with cluster() as members:
         leader, follower = members[0].node, members[1].node

@@ -99,6 +99,7 @@ async def cluster(directory):
         yield sorted(members, key=lambda member: member.node.id != overview.leader)
 
 
+@pytest.mark.wide
 async def test_each_fault_is_found_and_only_its_member_may_stop(tmp_path):
     async with cluster(tmp_path) as (leader, _, faulty):
         name = faulty.node.id
@@ -133,6 +134,7 @@ async def test_each_fault_is_found_and_only_its_member_may_stop(tmp_path):
         assert faulty.metrics()["raft_can_serve",] == 1
 
 
+@pytest.mark.wide
 async def test_a_certificate_that_no_web_server_checks_does_no_harm(tmp_path):
     async with cluster(tmp_path) as members:
         leader = members[0]

@@ -270,7 +270,7 @@ def suffrage(node: Node, of: Node) -> Suffrage | None:
     return None if found is None else found.suffrage
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_dead_server_is_removed_once_a_replacement_has_joined() -> None:
     async with cluster(4) as members:
         n1, _, n3, n4 = members.nodes
@@ -303,7 +303,7 @@ async def test_a_founder_gives_votes_to_two_of_those_that_join_and_later_to_anot
         assert voters(n1) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_no_server_is_removed_unless_the_setting_is_on() -> None:
     async with cluster(4, replace(QUICK, cleanup_dead_servers=False)) as members:
         n1, *_, n4 = members.nodes
@@ -355,7 +355,7 @@ async def test_a_server_gets_its_vote_after_the_stabilization_time() -> None:
         await until(lambda: not n2.joining, "the request to join is answered")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_next_leader_goes_on_with_a_joining_server() -> None:
     """The log says that it is joining, so it need not ask again."""
     slow = replace(QUICK, server_stabilization_time=1.0)

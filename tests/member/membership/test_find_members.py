@@ -80,7 +80,7 @@ def warnings(caplog, text):
     return [one.message for one in caplog.records if one.levelno >= 30 and text in one.message]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("places", "named"),
     [
@@ -106,7 +106,7 @@ async def test_members_that_moved_together_elect_a_leader(tmp_path, at, places, 
             assert node.cluster_id == cluster
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("impatient")
 async def test_copies_of_a_running_cluster_elect_no_leader(tmp_path, at, caplog):
     async with running(tmp_path / "first", at[:3]) as nodes:

@@ -173,6 +173,7 @@ async def hosts_in(directory):
 # -- members that ran alone
 
 
+@pytest.mark.wide
 async def test_members_that_ran_alone_and_stored_nothing_form_one_cluster(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         for host in ALL:
@@ -189,6 +190,7 @@ async def test_members_that_ran_alone_and_stored_nothing_form_one_cluster(tmp_pa
         await until(lambda: hosts.nodes[0].cluster_id in hosts.job_clusters, "the job runs again")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (1, 2, 0)])
 async def test_a_member_with_data_takes_in_those_that_stored_nothing(tmp_path, order):
     async with hosts_in(tmp_path) as hosts:
@@ -201,6 +203,7 @@ async def test_a_member_with_data_takes_in_those_that_stored_nothing(tmp_path, o
         assert await hosts.orders(2) == ["tea"]
 
 
+@pytest.mark.wide
 async def test_a_member_that_stored_nothing_waits_for_one_that_still_has_no_address(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.run_alone(0, "tea")
@@ -226,6 +229,7 @@ async def test_a_member_of_the_command_without_a_list_adds_nobody(tmp_path):
                 assert len(alone.raft.get_configuration().configuration.servers) == 1
 
 
+@pytest.mark.wide
 async def test_a_founder_that_began_again_while_its_cluster_was_down_stops_for_it(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.start(0, [0])
@@ -246,6 +250,7 @@ async def test_a_founder_that_began_again_while_its_cluster_was_down_stops_for_i
         assert await hosts.orders(1) == ["tea"]
 
 
+@pytest.mark.wide
 async def test_a_founder_without_data_keeps_its_cluster_beside_new_members(tmp_path):
     """Its log index goes on, and with it the fencing tokens of its locks."""
     async with hosts_in(tmp_path) as hosts:
@@ -262,6 +267,7 @@ async def test_a_founder_without_data_keeps_its_cluster_beside_new_members(tmp_p
         assert hosts.nodes[2].cluster_id == cluster_id
 
 
+@pytest.mark.wide
 async def test_of_two_members_with_data_one_stops_and_the_operator_can_choose_it(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.run_alone(0, "order of 0")
@@ -295,6 +301,7 @@ async def test_of_two_members_with_data_one_stops_and_the_operator_can_choose_it
         assert await hosts.orders(winner) == [f"order of {loser}"]
 
 
+@pytest.mark.wide
 async def test_a_member_without_a_list_stops_for_the_cluster_that_calls_it(tmp_path, monkeypatch):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
@@ -325,6 +332,7 @@ def answer_only_callers_of(nodes):
     return answer_if_running
 
 
+@pytest.mark.wide
 async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tmp_path, caplog):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
@@ -341,6 +349,7 @@ async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tm
         assert await hosts.orders(2) == ["tea"]
 
 
+@pytest.mark.wide
 async def test_of_two_clusters_that_list_each_other_one_stops(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(0, 1, order="tea")
@@ -380,6 +389,7 @@ async def test_a_new_node_with_an_address_and_a_directory_needs_a_list(tmp_path)
 # -- recoveries and restores
 
 
+@pytest.mark.wide
 async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writes(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
@@ -400,6 +410,7 @@ async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writ
         assert await hosts.orders(0) == ["tea", "cups"]
 
 
+@pytest.mark.wide
 async def test_two_recovered_members_both_go_on_but_only_the_later_one_is_ready(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(0, 1, order="tea")
@@ -414,6 +425,7 @@ async def test_two_recovered_members_both_go_on_but_only_the_later_one_is_ready(
         assert await later.obstacle(must_be_ready=True) is None
 
 
+@pytest.mark.wide
 async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
@@ -431,6 +443,7 @@ async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(t
         assert not hosts.has_stopped(1)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("listed", [[0], ALL], ids=["alone", "waits for them"])
 async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path, listed):
     async with hosts_in(tmp_path) as hosts:
@@ -453,6 +466,7 @@ async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path
         assert await hosts.orders(0) == ["tea"]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("copy", ["restored", "recovered"])
 async def test_a_copy_that_runs_with_the_variables_of_a_live_member_stops_none(tmp_path, copy):
     async with hosts_in(tmp_path) as hosts:
@@ -471,6 +485,7 @@ async def test_a_copy_that_runs_with_the_variables_of_a_live_member_stops_none(t
             assert not any(map(hosts.has_stopped, ALL))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("copy", ["restored", "restored, with the list", "recovered"])
 async def test_a_copy_at_another_address_stops_no_live_member(tmp_path, monkeypatch, copy):
     async with hosts_in(tmp_path) as hosts:

@@ -21,6 +21,7 @@ def plan_of(*steps):
     return Plan(("application",) * 3, has_ids=False, cut=1, steps=steps)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(3))
 def test_each_write_is_in_the_one_cluster_or_in_a_named_directory(seed):
     simulate_wrong_settings(seed)
@@ -33,6 +34,7 @@ def test_a_batch_of_seeds_passes_and_has_every_outcome():
     assert [outcome for outcome in OUTCOMES if not report.seen[outcome]] == []
 
 
+@pytest.mark.wide
 def test_a_member_that_has_just_joined_a_recovered_one_does_not_stop_for_an_old_one():
     plan = plan_of(
         *(Step(0, "start", host) for host in range(3)),
@@ -45,6 +47,7 @@ def test_a_member_that_has_just_joined_a_recovered_one_does_not_stop_for_an_old_
     assert simulate_wrong_settings(0, plan)["replaced"] == 1
 
 
+@pytest.mark.wide
 def test_a_new_member_forms_the_cluster_once_those_that_it_asks_to_add_it_are_empty():
     alone = ("MEMBERS missing", "DATA_DIR missing")
     plan = plan_of(
@@ -57,10 +60,12 @@ def test_a_new_member_forms_the_cluster_once_those_that_it_asks_to_add_it_are_em
     assert simulate_wrong_settings(0, plan)["served"]
 
 
+@pytest.mark.wide
 def test_founders_that_ran_alone_before_they_heard_of_their_cluster_still_adopt_it():
     assert simulate_wrong_settings(10135)["served"]
 
 
+@pytest.mark.wide
 def test_members_that_have_stopped_do_not_stop_the_winner_once_they_get_their_list():
     assert simulate_wrong_settings(20094)["served"]
 

@@ -10,7 +10,7 @@ from rafthttp import Config, Configuration, Server, recover_cluster
 from rafthttp.member.membership.notes import Notes
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 
 @pytest.mark.parametrize("before", ["has left", "was joining"])

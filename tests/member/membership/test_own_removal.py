@@ -19,6 +19,7 @@ def reports(caplog):
     return caplog.text.count("left its cluster, or was removed. To add it again")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("how", ["leave", "remove"])
 async def test_a_removed_member_says_so_once_in_each_run(how, leads, tmp_path, monkeypatch, caplog):
@@ -45,6 +46,7 @@ async def test_a_removed_member_says_so_once_in_each_run(how, leads, tmp_path, m
         assert reports(caplog) == 2
 
 
+@pytest.mark.wide
 async def test_a_follower_that_was_removed_answers_stale_reads_and_has_not_left(
     tmp_path, monkeypatch, caplog
 ):

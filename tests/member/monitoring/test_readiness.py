@@ -95,6 +95,7 @@ class OtherShop(StateMachine):
     count: int = 0
 
 
+@pytest.mark.wide
 async def test_founders_with_different_programs_are_not_ready(tmp_path):
     nodes = TypedNodes(tmp_path, Shop)
     try:

@@ -122,7 +122,7 @@ async def test_a_command_cannot_be_stale(tmp_path) -> None:
         assert (await node.read()).value == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("has_lost_its_disk", [False, True])
 async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
     tmp_path, monkeypatch, has_lost_its_disk
@@ -191,7 +191,7 @@ async def test_a_member_that_has_failed_refuses_a_stale_query(tmp_path) -> None:
             await ask(node, "total", is_stale=True)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_whose_disk_has_failed_refuses_a_stale_query_at_once(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter) as nodes:
         leader, failing = nodes.running[nodes.leader], nodes.running[(nodes.leader + 1) % 3]
@@ -313,7 +313,7 @@ async def test_an_answer_or_a_command_that_is_too_large_is_named(monkeypatch) ->
             await ask(node, "add", {"padding": bytes(16 << 20)}, key="b")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(("size", "needs_rounds"), [(3, False), (5, True)])
 async def test_a_followers_query_needs_a_round_only_if_it_and_the_leader_are_no_quorum(
     tmp_path, monkeypatch, size, needs_rounds

@@ -106,7 +106,7 @@ async def test_a_sole_member_waits_for_a_command_of_its_application(tmp_path, na
         assert (await node.read()).boxes == boxes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_several_members_do_not_wait_for_a_use(tmp_path):
     def declare(_, node):
         node._typed.fsm.waits_for_use = True
@@ -140,7 +140,7 @@ async def test_a_member_that_was_down_or_has_lost_its_disk_gets_the_hold(tmp_pat
         assert is_waiting(node)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_leader_passes_its_hold_on_before_it_leaves(tmp_path, monkeypatch):
     monkeypatch.setattr(hold.ReleaseHold, "spread", AsyncMock())  # as before the next round
     monkeypatch.setattr(agreement, "ANSWER_SECONDS", TIMEOUT_SECONDS)
@@ -152,7 +152,7 @@ async def test_a_leader_passes_its_hold_on_before_it_leaves(tmp_path, monkeypatc
         assert all(has_hold(tmp_path / name) for name in ("n1", "n2"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_copies_that_differ_keep_a_release_from_becoming_final(tmp_path, run):
     async with TypedNodes(tmp_path, Seats, size=2) as nodes:
         await call(nodes.running[0], "book", "a")

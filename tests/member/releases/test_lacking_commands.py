@@ -47,6 +47,7 @@ class ShortInTens(Short):
         self.count += 10
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("leader", [0, 2], ids=["new leader", "old leader"])
 async def test_the_start_warns_and_the_leader_refuses_the_calls(tmp_path, caplog, leader):
     async with TypedNodes(tmp_path, Long) as nodes:
@@ -178,6 +179,7 @@ async def test_a_member_that_goes_back_knows_the_commands_before_its_skip(
     caplog.clear()
 
 
+@pytest.mark.wide
 @pytest.mark.interpreted
 async def test_a_member_that_goes_back_finds_another_outcome_just_before_its_skip(
     tmp_path, caplog, monkeypatch
@@ -197,6 +199,7 @@ async def test_a_member_that_goes_back_finds_another_outcome_just_before_its_ski
     caplog.clear()
 
 
+@pytest.mark.wide
 async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
     monkeypatch.setattr(repair, "_FIRST_REMINDER_SECONDS", 0.0)
@@ -217,6 +220,7 @@ async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, capl
     caplog.clear()
 
 
+@pytest.mark.wide
 @pytest.mark.interpreted
 async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(
     tmp_path, caplog, monkeypatch
@@ -238,6 +242,7 @@ async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(
     caplog.clear()
 
 
+@pytest.mark.wide
 async def test_a_skip_does_not_store_what_has_run_late_as_the_first_run(
     tmp_path, caplog, monkeypatch
 ):
@@ -267,6 +272,7 @@ async def test_a_skip_does_not_store_what_has_run_late_as_the_first_run(
     caplog.clear()
 
 
+@pytest.mark.wide
 async def test_a_skip_during_a_repair_that_fails_is_remembered(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
     async with TypedNodes(tmp_path, Long) as nodes:

@@ -170,7 +170,7 @@ async def test_a_migration_keeps_a_backup_and_its_marks_can_then_be_deleted(tmp_
         open_backup(CleanShop, backup)
 
 
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.wide)])
 async def test_the_first_read_after_a_start_of_all_members_has_the_new_shape(tmp_path, size):
     async with TypedNodes(tmp_path, FirstShop, size) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3)
@@ -301,7 +301,7 @@ async def test_under_a_hold_a_migration_shows_no_value_and_activate_names_a_fail
         assert (await nodes.running[0].read()).by_customer == {"ann": [0]}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_that_cannot_fork_tries_in_a_new_process(tmp_path, monkeypatch):
     monkeypatch.setattr(bare_fork, "_PLATFORM", "darwin")
     async with Node(FirstShop, data_dir=tmp_path) as node:
@@ -367,7 +367,7 @@ async def test_only_the_newest_three_backups_stay(tmp_path):
     assert names == ["version-3", "version-4", "version-5"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_first_command_on_a_single_member_is_written_by_the_new_rules(tmp_path):
     class First(StateMachine):
         @command
@@ -387,7 +387,7 @@ async def test_the_first_command_on_a_single_member_is_written_by_the_new_rules(
         assert await node.call(Second.pay) == "Decimal('5')"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_rollback_after_a_crash_in_the_migration_is_refused(tmp_path):
     data_dir = tmp_path / "data"
     crashed = tmp_path / "crashed"

@@ -11,7 +11,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Outcome, VersionError
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_late_call_in_cents_is_refused_and_leaves_its_key_to_the_new_release(tmp_path):
     async with TypedNodes(tmp_path, CentShop) as nodes:
         await nodes.running[0].call(CentShop.add, 450)

@@ -62,7 +62,7 @@ async def until_active(nodes):
     await until(lambda: not any(fsm.rules.differ for fsm in copies), "the activation")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_old_and_new_members_run_side_by_side_until_the_activation(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     async with TypedNodes(tmp_path, CentShop) as nodes, LinkedHost() as host:

@@ -34,7 +34,7 @@ async def restore_paused(directory, machine):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_first_command_of_the_earlier_release_is_applied(tmp_path):
     async with await restore_paused(tmp_path, CentShop) as node:
         assert await node.call(CentShop.add, 100) == 2
@@ -42,13 +42,13 @@ async def test_the_first_command_of_the_earlier_release_is_applied(tmp_path):
         assert not cluster_state_of(node).is_draining()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_new_release_converts_the_backup_before_it_reads(tmp_path):
     async with await restore_paused(tmp_path, EuroShop) as node:
         assert await node.call(EuroShop.total) == Decimal("4.50")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_release_that_cannot_convert_the_backup_stays_paused(tmp_path):
     class Failing(CentShop):
         version = 2

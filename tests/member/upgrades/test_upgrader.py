@@ -99,7 +99,7 @@ def data_dirs(tmp_path):
     return sorted(path.parent for path in tmp_path.glob("*/raft.db"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("unrecorded_source")
 async def test_a_majority_upgrades_despite_a_hold_and_a_dead_member(tmp_path):
     async with stopped_members(tmp_path) as nodes:
@@ -116,7 +116,7 @@ async def test_a_majority_upgrades_despite_a_hold_and_a_dead_member(tmp_path):
         assert active_version(late) == ClusterState.version
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_refuses_to_start_beside_an_earlier_one_and_can_go_back(tmp_path):
     async with stopped_members(tmp_path) as nodes:
         with earlier_release():
@@ -132,7 +132,7 @@ async def test_a_member_refuses_to_start_beside_an_earlier_one_and_can_go_back(t
             assert await (await nodes.start(2)).call(Shop.order, "jam") == 3
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_stops_if_earlier_ones_start_after_it(tmp_path, caplog):
     async with stopped_members(tmp_path) as nodes:
         upgraded = await nodes.start(2)
@@ -146,7 +146,7 @@ async def test_a_member_stops_if_earlier_ones_start_after_it(tmp_path, caplog):
         assert active_version(nodes.running[0]) == OLDEST_SERVED - 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_starting_member_accepts_no_stream_while_it_asks_the_others(tmp_path, monkeypatch):
     async with stopped_members(tmp_path) as nodes:
         asked = []
@@ -199,7 +199,7 @@ class IdleUpgrader:
         self.run = asyncio.Event().wait
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_server_without_data_waits_instead_of_joining_earlier_members(tmp_path):
     async with stopped_members(tmp_path) as nodes:
         data_dirs(tmp_path)[2].rename(tmp_path / "lost")

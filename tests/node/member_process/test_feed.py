@@ -144,7 +144,7 @@ async def lead(nodes: TypedNodes[Any], number: int) -> None:
         await wanted.read()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("event", ["snapshot", "lost disk", "backup"])
 async def test_a_followers_worker_gets_the_state_that_the_leader_sends(
     event: str, tmp_path: Path

@@ -9,7 +9,7 @@ import pytest
 
 from harness.processes.program import Program
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide
 
 SITE = """
 from rafthttp import system

@@ -359,7 +359,7 @@ for page in (wsgi.get(**asked), asyncio.run(asgi.get(**asked))):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_browser_gets_the_page_of_a_django_site():
     output = Program.check_output([sys.executable, "-c", DJANGO], text=True)
     assert output == "503 Sorry True\n" * 2

@@ -6,12 +6,8 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-import pytest
-
 from harness.hosts import Hosts, gunicorn, kill, single
 from harness.waiting import wait_until
-
-pytestmark = pytest.mark.process
 
 DJANGO = {"DJANGO_SETTINGS_MODULE": "limited_django"}
 SLOWAPI = single(app="limited_fastapi:app")

@@ -25,7 +25,6 @@ def run_check(directory, cache, command=("check",), **settings):
     )
 
 
-@pytest.mark.gate
 def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     options = {
         "CLIENT_CLASS": "",
@@ -42,7 +41,6 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     assert "hunter2" not in result.stderr
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("cache", "message"),
     [

@@ -9,8 +9,6 @@ from harness.pages import Terminal
 from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = pytest.mark.process
-
 SETTINGS = """
 import sys, time
 from django.conf import settings

@@ -2,13 +2,9 @@
 
 import sys
 
-import pytest
-
 from harness.pages import Terminal
 from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
-
-pytestmark = pytest.mark.process
 
 FIRST_USE = """
 import sys
@@ -38,7 +34,6 @@ OF_A_MEMBER = (
 )
 
 
-@pytest.mark.gate
 def test_the_first_use_of_the_django_cache_loads_no_member(tmp_path):
     with Terminal(tmp_path) as terminal:
         terminal.start("rafthttp member --listen 127.0.0.1:8101").wait_for("URL for your settings")

@@ -275,7 +275,6 @@ def observe_call(side, case):
     return {"result": result, "round trips": round_trips.count, **stored}
 
 
-@pytest.mark.gate
 def test_each_call_does_the_same_except_for_the_stated_differences(adapter, sides):
     unexpected = []
     for case in CASES[adapter]:
@@ -292,7 +291,6 @@ def test_each_call_does_the_same_except_for_the_stated_differences(adapter, side
     assert not unexpected, "\n".join(unexpected)
 
 
-@pytest.mark.gate
 def test_keys_and_values_of_every_type_come_back_the_same(sides):
     generator = random.Random(0)
     for value in VALUES:

@@ -51,7 +51,6 @@ def compare_seeds(redis_url, own_adapters, monkeypatch, tmp_path):
     settings._wrapped = before
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("seed", SEEDS[:4])
 def test_a_few_sequences_differ_only_as_the_manual_says(seed, compare_seeds):
     compare_seeds([seed])

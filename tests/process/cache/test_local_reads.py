@@ -9,10 +9,7 @@ import pytest
 from harness.hosts import Hosts, gunicorn, kill, supervised, uvicorn
 from harness.hosts.local_reads import ASGI, FLASK, WSGI, Watch, figures, running, wait_for_hits
 
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads")
 
 SYNC = gunicorn(app=WSGI, workers=1)
 PRELOADED = gunicorn("--preload", app=WSGI, workers=2)

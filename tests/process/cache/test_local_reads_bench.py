@@ -9,7 +9,7 @@ from bench.figures.local_reads import Batch, Lookups, Round
 from bench.peers import session_loads
 from bench.peers.base import MissingPeerError
 
-pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = pytest.mark.usefixtures("real_starts")
 
 
 @pytest.mark.gate

@@ -13,10 +13,7 @@ from harness.hosts import Hosts, gunicorn, supervised
 from harness.hosts.local_reads import WSGI, Watch, call, wait_for_hits
 from harness.waiting import wait_until
 
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads")
 
 PRIVATE = "ada@example.org"
 ROUNDS = 3

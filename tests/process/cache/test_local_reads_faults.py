@@ -21,10 +21,7 @@ from harness.hosts.local_reads import WSGI, explained, figures, wait_for_hits
 from harness.hosts.relays import MemberRelays
 from harness.waiting import until, wait_until
 
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads")
 
 FAULT_SECONDS = 0.2
 """A fault lasts so long after a write, which is longer than a lease."""

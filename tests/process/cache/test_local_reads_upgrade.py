@@ -14,7 +14,6 @@ from harness.waiting import wait_until
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.process,
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
 ]
 

@@ -5,12 +5,8 @@ import itertools
 import json
 from contextlib import ExitStack, closing, contextmanager
 
-import pytest
-
 from harness.hosts import Hosts, gunicorn, kill, paused, uvicorn
 from harness.waiting import TIMEOUT_SECONDS
-
-pytestmark = pytest.mark.process
 
 ASGI = """
 import os

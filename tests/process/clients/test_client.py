@@ -20,8 +20,6 @@ from rafthttp import AsyncClient, TimedOutError
 from rafthttp.http import Role, new_secret, role_key, write_secret
 from rafthttp.testing import TestCluster
 
-pytestmark = pytest.mark.process
-
 EXAMPLES = Path(__file__).parents[3] / "examples" / "invoices"
 PAGE = "docs/state/clients.md"
 GUNICORN = "gunicorn --no-control-socket"  # which would be in the home directory

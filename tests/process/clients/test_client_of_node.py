@@ -2,13 +2,9 @@
 
 import sys
 
-import pytest
-
 from harness.hosts import DJANGO, Hosts, gunicorn, kill, paused
 from harness.processes.program import Program
 from harness.waiting import wait_until
-
-pytestmark = pytest.mark.process
 
 SCRIPT = "import threaded; print(threaded.call('count', b''))"
 
@@ -78,7 +74,6 @@ def test_the_test_client_of_flask_works_in_a_process_that_gevent_has_patched(tmp
         assert "Traceback" not in done.stderr
 
 
-@pytest.mark.gate
 def test_a_worker_says_why_its_member_cannot_start(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1), size=1, has_settings=False, starts=False) as (host,):
         failing = "import sys\nif 'gunicorn' not in sys.modules: raise OSError('no licence')\n"

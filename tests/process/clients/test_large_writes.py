@@ -20,10 +20,9 @@ from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 from rafthttp import form_cluster
 
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.skipif(sys.platform != "linux", reason="the peak of memory is read from /proc"),
-]
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux", reason="the peak of memory is read from /proc"
+)
 
 MIB = 1 << 20
 SIZED_MIB = 4 * 64 + 250

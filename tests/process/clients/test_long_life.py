@@ -32,7 +32,6 @@ from rafthttp.http.streams.websocket_frames import WebSocketHandshake
 from rafthttp.raft.errors import HandshakeError
 
 pytestmark = [
-    pytest.mark.process,
     pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="glibc counts the memory in use"),
 ]
 

@@ -13,8 +13,6 @@ from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
 

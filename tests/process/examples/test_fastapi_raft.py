@@ -13,8 +13,6 @@ from harness.pages import ROOT, block
 from harness.pages.terminal import Terminal
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 PAGE = "docs/embed/raft.md"
 
 

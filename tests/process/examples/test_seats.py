@@ -11,8 +11,6 @@ import pytest
 from harness.waiting import until
 from rafthttp.testing import TestCluster
 
-pytestmark = pytest.mark.process
-
 EXAMPLE = Path(__file__).parents[3] / "examples" / "seats.py"
 
 

@@ -26,10 +26,9 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.member.membership.form_cluster import form_cluster
 
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.skipif(sys.platform != "linux", reason="the test reads the memory from /proc"),
-]
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux", reason="the test reads the memory from /proc"
+)
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 MEMORY_MIB_MAX = 200

@@ -16,8 +16,6 @@ from harness.servers.error_ids import details
 from harness.servers.processes import ServeCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = pytest.mark.process
-
 MOUNT = "app = node.mount(FastAPI())"
 ROUTES = """
 from contextlib import asynccontextmanager
@@ -114,7 +112,6 @@ def test_the_pages_show_the_member_and_the_jobs_of_its_workers(host: Host) -> No
     assert {*wait_until(lambda: host.call("job_runs"))} <= {*host.workers()}
 
 
-@pytest.mark.gate
 def test_a_counter_has_the_commands_of_all_workers_and_never_falls(host: Host) -> None:
     seen = [applied(host)]
     for number in range(30):
@@ -245,7 +242,6 @@ def test_workers_without_a_copy_call_the_member_which_runs_the_jobs(tmp_path: Pa
         wait_until(lambda: "no copy of the state" in details(refused.text, one.output()))
 
 
-@pytest.mark.gate
 def test_rafthttp_serve_ignores_the_variable(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
     with closing(ServeCluster(tmp_path, 1)) as cluster:

@@ -12,8 +12,6 @@ from harness.waiting import wait_until
 from rafthttp.raft.errors import DirectoryInUseError
 from rafthttp.raft.storage.lock import DirectoryLock
 
-pytestmark = pytest.mark.process
-
 STATE = """
 from rafthttp import Client, Node, StateMachine, command
 

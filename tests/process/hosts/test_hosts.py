@@ -12,8 +12,6 @@ from harness.hosts.processes import working_in
 from harness.processes.program import Program
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 
 @pytest.mark.gate
 def test_a_process_that_is_left_fails_the_test_and_is_killed(

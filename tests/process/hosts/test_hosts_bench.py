@@ -6,7 +6,7 @@ import pytest
 
 from bench.figures.workers import ASGI, CASES, RATIOS_MAX, WSGI, Case, measure, time_line
 
-pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = pytest.mark.usefixtures("real_starts")
 
 
 @pytest.mark.gate

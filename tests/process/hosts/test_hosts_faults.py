@@ -14,8 +14,6 @@ from harness.hosts.load import Load
 from harness.servers.patient import BLOCKED_SECONDS
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 # A member hands over after 30 s without a worker, and a busy machine may start none in that time.
 NODE_WITHOUT_HAND_OVER = """Node(Ledger)
 import rafthttp.node.member_process.automatic as automatic

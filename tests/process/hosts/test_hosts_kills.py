@@ -22,8 +22,6 @@ from harness.hosts.kills import kill_at_random
 from harness.hosts.load import PUT, Call, Load
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 MIXED = [gunicorn(), uvicorn(), gunicorn("-k", "gthread", "--threads", "4", app=DJANGO)]
 ASGI = [uvicorn(), gunicorn(app=FASTAPI), uvicorn()]
 WSGI = [gunicorn("--preload"), gunicorn("-k", "gevent"), gunicorn(app=DJANGO)]
@@ -51,7 +49,6 @@ def fails(check: Callable[[], None], error: type[AssertionError], text: str) -> 
     return False
 
 
-@pytest.mark.gate
 def test_the_checks_find_bugs_that_are_planted_in_an_application(tmp_path: Path) -> None:
     with Hosts(tmp_path, single(), size=1, starts=False) as hosts:
         (host,) = hosts

@@ -10,8 +10,6 @@ from harness.hosts.load import HOLD, LASTING_LOCKS, Load
 from harness.releases.library import PREVIOUS, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = pytest.mark.process
-
 
 @pytest.mark.parametrize(
     ("servers", "stops_the_leader"),

@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
-
 from harness.hosts import FASTAPI, Hosts, gunicorn, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import HOLD, LASTING_LOCKS, Load
@@ -12,8 +10,6 @@ from harness.releases.clusters import DIFFERS, HAS_NEW_RULES, UPGRADED
 from harness.releases.library import PREVIOUS, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.version import VERSION
-
-pytestmark = pytest.mark.process
 
 HITS_LEFT = """
 def hits_left(_):

@@ -28,8 +28,6 @@ from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.signatures import DIGEST_HEADER, digest
 
-pytestmark = pytest.mark.process
-
 PAGE = Path(__file__).parents[3] / "docs" / "processes" / "web-servers.md"
 SERVERS = {name: server for row in ACCEPTED.values() for name, server in row.items()}
 COMMON = ("sync", "httptools-uvloop", "uwsgi", "hypercorn")
@@ -133,7 +131,6 @@ def test_probes_are_answered_and_end_the_connection(peer):
     assert peer.host.request("GET", "/raft/other").status == 404
 
 
-@pytest.mark.gate
 def test_the_guards_of_the_endpoint_hold(peer):
     body = padded_call(10)
     call = peer.put(body)
@@ -290,7 +287,6 @@ def test_a_unix_socket_and_a_prefix_work(tmp_path, tmp_path_factory, app):
         assert peer.exchange(peer.put(body, path=f"{prefix}/raft") + body).status == 200
 
 
-@pytest.mark.gate
 def test_the_503_of_a_member_that_cannot_start_leads_to_the_reason(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1), size=1, starts=False) as (host,):
         failing = 'import sys\nassert "gunicorn" in sys.modules, "no such table"\nnode = '
@@ -316,7 +312,6 @@ def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
             assert (status, json.loads(text)) == (expected, fields(text, outcome))
 
 
-@pytest.mark.gate
 def test_the_test_client_of_flask_finds_a_member_without_settings(tmp_path):
     program = (
         "from flask_app import app; client = app.test_client();"

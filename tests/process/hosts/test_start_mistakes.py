@@ -14,8 +14,6 @@ from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 SEATS = """\
 from rafthttp import Node, StateMachine, command
 {line}

@@ -8,8 +8,6 @@ from harness.hosts.servers import TODAY
 from harness.releases.library import PREVIOUS, build
 from harness.servers.later_uvicorn import CAUSE
 
-pytestmark = pytest.mark.process
-
 PARSERS = sorted(HTTP_PROTOCOLS.keys() - {"auto"})
 UNKNOWN = "harness.servers.later_uvicorn:OtherParser"
 

@@ -5,8 +5,6 @@ This only hides those modules and functions. The wide part `systems` runs Window
 
 import sys
 
-import pytest
-
 from harness.processes.program import Program
 
 WITHOUT_POSIX = """
@@ -63,7 +61,6 @@ assert "rafthttp.contrib.celery.worker" in sys.modules
 """
 
 
-@pytest.mark.gate
 def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
     done = Program.run([sys.executable, "-c", WITHOUT_POSIX + NODE], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -10,8 +10,6 @@ import pytest
 from harness.pages import Terminal
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 APP = """
 import os
 from contextlib import asynccontextmanager

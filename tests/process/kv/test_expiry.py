@@ -5,7 +5,7 @@ import pytest
 from bench.figures import expiry
 from rafthttp.state.expiring import REMOVALS_MAX
 
-pytestmark = [pytest.mark.process, pytest.mark.soak]
+pytestmark = pytest.mark.soak
 
 
 @pytest.mark.timeout(300)

@@ -9,8 +9,6 @@ import pytest
 from harness.waiting import until
 from rafthttp.testing import TestCluster
 
-pytestmark = pytest.mark.process
-
 APP = """
 import asyncio
 from starlette.applications import Starlette

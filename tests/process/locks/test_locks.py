@@ -17,8 +17,6 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import cli
 from rafthttp.testing import TestCluster
 
-pytestmark = pytest.mark.process
-
 YEAR_SECONDS = 365 * 24 * 3600
 
 TAKEOVER_SECONDS_MAX = 7 / 6 * TTL_SECONDS + 5

@@ -8,14 +8,10 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, wait
 
-import pytest
-
 from harness.hosts import Hosts, single
 from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
-
-pytestmark = pytest.mark.process
 
 TTL_SECONDS = 4
 HOLDER = f"""

@@ -79,7 +79,6 @@ def test_the_command_gets_the_member_and_gives_its_exit_code_and_nothing_is_left
     assert "cannot run no such program" in done.stderr
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("arguments", "code", "text"),
     [

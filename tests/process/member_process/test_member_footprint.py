@@ -2,11 +2,7 @@
 
 import json
 
-import pytest
-
 from harness.pages import Terminal
-
-pytestmark = pytest.mark.gate
 
 REPORT_AT_EXIT = """
 import atexit, gc, json, os, sys

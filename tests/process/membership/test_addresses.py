@@ -9,8 +9,6 @@ import pytest
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
 
-pytestmark = pytest.mark.process
-
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ServeCluster]:
@@ -36,7 +34,6 @@ def works_after_a_kill(cluster: ServeCluster, leader: ServeProcess) -> None:
     assert cluster.http.get(f"{survivor.url}/kv/k2").content == b"v"
 
 
-@pytest.mark.gate
 def test_a_cluster_uses_ipv6(cluster: ServeCluster) -> None:
     with socket.socket(socket.AF_INET6) as probe:
         probe.bind(("::1", 0))

@@ -4,12 +4,8 @@ import shutil
 from collections.abc import Callable
 from typing import Any
 
-import pytest
-
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import wait_until
-
-pytestmark = pytest.mark.process
 
 ClusterFactory = Callable[..., ServeCluster]
 

@@ -8,8 +8,6 @@ from harness.chaos.formation import FormingServers, disturb, forming
 from harness.servers.processes import ServeProcess
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 # What an empty server can do, by the table in src/rafthttp/member/membership/formation.py. One case
 # of each runs in `make wide`, and all of them run in `make soak`.
 USUAL = [("waits", "separated"), ("forms", "killed"), ("adopts", "emptied"), ("joins", "killed")]

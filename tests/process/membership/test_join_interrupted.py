@@ -5,12 +5,8 @@ import signal
 import urllib.request
 from collections.abc import Callable
 
-import pytest
-
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
-
-pytestmark = pytest.mark.process
 
 ClusterFactory = Callable[..., ServeCluster]
 

@@ -8,8 +8,6 @@ import pytest
 from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 
 @pytest.fixture
 def cluster(clusters: Callable[..., ServeCluster]) -> ServeCluster:

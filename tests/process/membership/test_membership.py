@@ -14,8 +14,6 @@ from harness.faults.hostile_clients import FaultyMember
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 ClusterFactory = Callable[..., ServeCluster]
 
 

@@ -15,7 +15,7 @@ from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import wait_until
 from rafthttp.member.membership.form_cluster import form_cluster
 
-pytestmark = [pytest.mark.process, pytest.mark.wide]
+pytestmark = pytest.mark.wide
 
 
 def voters(cluster: ServeCluster) -> list[ServeProcess]:

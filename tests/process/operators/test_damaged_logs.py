@@ -11,8 +11,6 @@ from harness.servers.processes import run_cli
 from harness.waiting import wait_until
 from rafthttp.raft.storage.mark import MarkFile
 
-pytestmark = pytest.mark.process
-
 ADVICE = 'follow "Most members are damaged" in the guide to troubleshooting'
 EARLY = [f"early{number}" for number in range(3)]
 LATE = [f"late{number}" for number in range(4)]

@@ -13,7 +13,7 @@ from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, command, run_cli
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = pytest.mark.usefixtures("real_starts")
 
 MEMORY = ("--in-memory",)
 
@@ -28,7 +28,6 @@ def refused(*arguments: str) -> str:
     return line.removeprefix("rafthttp: ")
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
@@ -86,7 +85,6 @@ def test_a_port_in_use_is_refused_before_anything_is_written(
     assert not (tmp_path / "n9").exists(), "nothing is written before the port is there"
 
 
-@pytest.mark.gate
 def test_a_voter_without_a_disk_logs_a_warning(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"

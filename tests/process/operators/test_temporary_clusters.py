@@ -9,8 +9,6 @@ from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = pytest.mark.process
-
 SITE = """
 import rafthttp, starlette.applications
 

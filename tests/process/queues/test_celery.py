@@ -23,7 +23,7 @@ from harness.queues.celery_sites import POOLS, failure, value
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 SHORT_LEASE = {"broker_transport_options": {"consumer_ttl": 2}}
 EVERY_POOL = ["prefork", "threads", "gevent", "solo"]
@@ -84,7 +84,6 @@ def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations
     assert revoked == {"two@test": ["revoked"]}
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", POOLS)
 def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_site, pool):
     site = open_site()
@@ -104,7 +103,6 @@ def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_s
     assert (figures.held, figures.consumers, figures.failures) == (0, 0, 0)
 
 
-@pytest.mark.gate
 def test_the_tasks_of_a_killed_worker_run_again(open_site):
     site = open_site()
     with site.holding("running") as running:

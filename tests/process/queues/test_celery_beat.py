@@ -16,7 +16,7 @@ from harness.queues.celery_sites import ALONE, START_METHODS
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 open_site = celery_sites.open_site
 

@@ -9,7 +9,7 @@ from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.contrib import outages
 from rafthttp.contrib.celery import batches
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 open_site = celery_sites.open_site
 

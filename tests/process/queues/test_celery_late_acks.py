@@ -11,7 +11,7 @@ from rafthttp.features.locks.holders import ListCall
 from rafthttp.features.queues.calls import QueueCall
 from rafthttp.features.queues.operations import Update
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 # No renewal may take the acks along.
 SETTINGS = {"worker_prefetch_multiplier": 100, "broker_transport_options": {"consumer_ttl": 3600}}

@@ -11,7 +11,7 @@ from harness.queues.celery_sites import POOLS, START_METHODS, value
 from harness.waiting import wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 open_site = celery_sites.open_site
 

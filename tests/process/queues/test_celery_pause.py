@@ -9,7 +9,7 @@ from harness.queues import celery_sites
 from harness.queues.celery_sites import POOLS, value
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 open_site = celery_sites.open_site
 

@@ -10,7 +10,7 @@ from harness.queues.celery_sites import POOLS, failure
 from harness.waiting import wait_until
 from rafthttp.contrib.celery import messages
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 MONTH = 30 * 86400
 

@@ -12,7 +12,7 @@ from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("real_starts")]
 
 open_site = celery_sites.open_site
 

@@ -18,7 +18,7 @@ from harness.queues.celery_sites import failure, value
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.wide, pytest.mark.process]
+pytestmark = pytest.mark.wide
 
 DEFAULTS = {"task_acks_late": False, "broker_transport_options": {"consumer_ttl": 2}}
 POOLS = ["prefork", "threads", "gevent", "solo"]

@@ -5,7 +5,7 @@ import pytest
 from harness.queues import celery_sites
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("real_starts")]
 
 open_site = celery_sites.open_site
 

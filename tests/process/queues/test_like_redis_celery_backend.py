@@ -16,7 +16,7 @@ from harness.queues import celery_results
 from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 member = celery_results.member
 

@@ -15,7 +15,7 @@ from harness.like_redis.redis_server import count_round_trips, list_public_metho
 from harness.queues import celery_results
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = pytest.mark.slow
 
 member = celery_results.member
 

@@ -27,8 +27,6 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.queues import calls
 from rafthttp.testing.member_relay import MemberRelay
 
-pytestmark = pytest.mark.process
-
 YEAR_SECONDS = 365 * 24 * 3600
 WSGI = gunicorn(app="queued:wsgi", workers=2)
 ASGI = uvicorn(app="queued:asgi", workers=2)

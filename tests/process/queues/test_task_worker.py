@@ -473,7 +473,6 @@ def test_a_thread_that_hangs_ends_at_the_timeout_or_at_ctrl_c(host, start_worker
     assert (worker.wait(TIMEOUT_SECONDS), is_running(pid)) == (code, False)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("arguments", "code", "text"),
     [

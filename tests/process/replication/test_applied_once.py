@@ -12,8 +12,6 @@ from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
 from rafthttp.kv.idempotency import HEADER
 
-pytestmark = pytest.mark.process
-
 CLIENTS = 64
 KILLS = 2
 # Some clients give a request up while it is under way, and repeat it elsewhere.

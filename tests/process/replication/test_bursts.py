@@ -13,8 +13,6 @@ from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import AsyncClient
 from rafthttp.testing import TestCluster
 
-pytestmark = pytest.mark.process
-
 
 async def while_progressing(burst, http, url):
     """Return the result of a burst. Fail if the member at `url` stops applying commands."""

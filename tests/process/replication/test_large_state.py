@@ -13,7 +13,7 @@ from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from rafthttp.member.membership.form_cluster import form_cluster
 
-pytestmark = [pytest.mark.process, pytest.mark.soak]
+pytestmark = pytest.mark.soak
 
 ITEMS = 1_000_000
 FILL_ITEMS = 5000

@@ -8,12 +8,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import httpx
-import pytest
 
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
-
-pytestmark = pytest.mark.process
 
 KEEP_ALIVE_SECONDS = 5  # uvicorn's default
 

@@ -6,8 +6,6 @@ from harness.chaos.bursts import run_bursts
 from harness.histories.linearizability import NotLinearizableError
 from harness.mutants import MUTANTS
 
-pytestmark = pytest.mark.process
-
 
 async def test_large_batches_are_linearizable_while_leaders_die(tmp_path):
     print(await run_bursts(tmp_path))

@@ -5,12 +5,8 @@ import sysconfig
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 
-import pytest
-
 from harness.servers.processes import ServeCluster
 from rafthttp.kv.client import KVClient
-
-pytestmark = pytest.mark.process
 
 LIBRARY = Path(sysconfig.get_paths()["stdlib"])
 EXCLUDED = {"__pycache__", "site-packages", "dist-packages", "test", "tests", "idlelib"}

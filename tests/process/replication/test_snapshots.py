@@ -9,8 +9,6 @@ import pytest
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.process
-
 OPTIONS = ("--snapshot-threshold", "40", "--snapshot-interval", "0.05", "--trailing-logs", "0")
 
 

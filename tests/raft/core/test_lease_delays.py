@@ -35,7 +35,7 @@ def test_a_throttled_follower_stalls_a_few_writes_and_is_barred_until_it_recover
     assert leader.ask(C) is None
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("gap_ms", [5, 200])
 @pytest.mark.parametrize(
     "pauses_ms",
@@ -98,7 +98,7 @@ def test_pauses_for_which_no_write_waits_bar_nobody():
     assert LeaseRefusal.STALLED not in leader.answers
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(3))
 def test_a_follower_on_a_busy_machine_keeps_its_lease(seed):
     rng = random.Random(seed)

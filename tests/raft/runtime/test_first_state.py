@@ -236,7 +236,7 @@ async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_v
         assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("trouble", ["fails twice", "is silent for minutes"])
 @in_virtual_time
 async def test_a_new_member_waits_for_the_snapshot(trouble):
@@ -495,7 +495,7 @@ async def test_a_late_founder_keeps_its_rows_and_warns_if_they_differ(
     assert warned == ([] if third == "old" else ["n3"])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
     class Hanging(OnDisk):
         def snapshot(self):

@@ -458,6 +458,7 @@ def differs(shop, machine):
     return results[0] != results[1] or first.checksums() != second.checksums()
 
 
+@pytest.mark.wide
 def test_a_value_is_named_if_it_varies_and_reaches_what_members_compare(judge):
     rng = random.Random(0)
     triples = [
@@ -479,6 +480,7 @@ def test_so_is_each_value_in_each_use(judge, use):
     assert len(named) == (len(VARYING) if use in COMPARED else 0)
 
 
+@pytest.mark.wide
 def test_factories_methods_and_conditions_are_followed(judge):
     assert judge(WRONG) == (WRONG, WRONG)
 
@@ -491,6 +493,7 @@ def test_a_models_own_constructor_is_followed_after_a_mark_has_changed_pydantic(
     assert judge(bodies) == (bodies, bodies)
 
 
+@pytest.mark.wide
 def test_a_right_command_is_not_named(judge):
     assert judge(RIGHT) == ([], [])
 

@@ -93,8 +93,8 @@ def count_steps(directory, name, helpers, values):
         pytest.param(many_commands, 80, marks=pytest.mark.wide),
         (helpers_that_call_the_next_four_times, 5),
         (nested_factories, 5),
-        pytest.param(nested_loops, 9, marks=pytest.mark.slow),
-        pytest.param(one_long_function, 500, marks=pytest.mark.slow),
+        pytest.param(nested_loops, 9, marks=pytest.mark.wide),
+        pytest.param(one_long_function, 500, marks=pytest.mark.wide),
     ],
 )
 def test_twice_the_size_takes_little_more_than_twice_the_steps(tmp_path, monkeypatch, case, size):

@@ -15,6 +15,7 @@ SCALARS = st.none() | st.integers() | st.floats() | st.text() | st.binary()
 TREES = st.recursive(SCALARS, lambda trees: st.lists(trees) | st.dictionaries(SCALARS, trees))
 
 
+@pytest.mark.wide
 @given(TREES)
 def test_the_count_never_exceeds_the_encoded_size(tree):
     assert count_least_bytes([tree]) <= len(pack(tree))

@@ -49,7 +49,7 @@ def test_both_releases_apply_the_same_log_of_0_12_until_the_activation():
     assert vars(new.restarted(FirstShop).state) == vars(old.state)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_activation_migrates_and_drops_on_every_copy():
     members = second_release(AGES_SINCE - 1)  # only such a log lets the later class replay it
 

@@ -98,7 +98,7 @@ async def test_a_worker_follows_its_member_through_the_restore_of_a_backup_below
         assert (await copy.read()).applied == {"old": 1, "new": 3}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_calls_that_are_under_way_during_such_a_restore_stop_no_member(tmp_path):
     meta, data = await old_backup()
 

@@ -417,7 +417,7 @@ def test_entries_that_end_by_the_clock_miss_nothing(monkeypatch):
     assert sorted(positions) == list(range(300))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_what_a_command_dropped_during_a_sweep_is_freed_on_another_thread():
     members = Members(Store)
     state, threads = members.first.state, []
@@ -456,7 +456,7 @@ def test_no_entry_hashes_the_keys_in_the_middle_of_an_ordered_dict(monkeypatch, 
         hashed.clear()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("make", [lambda number: number, lambda number: [number] * 30])
 def test_a_large_ordered_dict_is_compared_at_both_ends(monkeypatch, make):
     monkeypatch.setattr(comparison, "_ORDERED_REACH", 20)

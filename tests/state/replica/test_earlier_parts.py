@@ -336,6 +336,7 @@ def test_skipping_releases_ends_like_taking_each(seed):
             assert repr(fees(members.first)) == expected
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(24))
 def test_the_last_class_replays_the_releases_of_0_12(seed):
     releases, _ = draw_history(random.Random(seed), is_by_age=False)

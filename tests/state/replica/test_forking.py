@@ -241,7 +241,7 @@ async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
         assert len(children) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):
     async with large_node(tmp_path) as node:
         before_capture_in_child(monkeypatch, lambda _: any(iter(int, 1)))
@@ -282,7 +282,7 @@ async def test_long_work_on_a_field_is_not_taken_for_a_hang(
         assert len(children) == int(forks)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_child_that_is_busy_without_advancing_is_reported(tmp_path, monkeypatch):
     async with large_node(tmp_path) as node:
         monkeypatch.setattr(taking, "_STALLED_S", 0.3)

@@ -157,7 +157,7 @@ def test_a_snapshot_restores_every_field_with_its_type() -> None:
     assert second.call(Seats.draw) == first.call(Seats.draw)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
     first, second = Replica(), Replica()
     count_if_empty = _snapshot(first.fsm).count(b"taken")

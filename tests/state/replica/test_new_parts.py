@@ -92,7 +92,7 @@ def assert_equal_copies(members):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, 21))]
+    "seed", [0, *(pytest.param(one, marks=pytest.mark.wide) for one in range(1, 21))]
 )
 def test_copies_are_equal_after_an_activation_wherever_they_took_snapshots(monkeypatch, seed):
     rng, library = random.Random(seed), list(ITEM_CLASSES)[seed % len(ITEM_CLASSES)]

@@ -71,7 +71,7 @@ async def test_a_release_without_old_rules_needs_a_snapshot_behind_their_command
     assert await double(last, tmp_path) == 16
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_callers_of_a_member_that_learns_of_the_other_type_later_see_the_cause(
     tmp_path,
 ):

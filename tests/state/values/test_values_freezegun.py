@@ -86,7 +86,7 @@ def test_a_frozen_value_is_sent_stored_and_compared_as_the_real_one(name, caplog
     assert not caplog.records
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_limits_apply_to_frozen_times():
     members = Members(Diary)
     with freeze_time(NOON):
@@ -218,7 +218,7 @@ use()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_imports_and_annotations_of_a_frozen_time_work_during_and_after_it(tmp_path):
     program = tmp_path / "diary.py"
     program.write_text(FIRST_USE)

@@ -166,7 +166,7 @@ def test_an_object_in_a_column_stays_shared(method, make):
     check([(method, make)])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("is_dict", [False, True])
 def test_an_object_stays_shared_between_the_pieces_of_a_large_field(is_dict):
     def make():

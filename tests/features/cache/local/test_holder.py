@@ -184,7 +184,7 @@ async def test_without_memory_for_a_table_reads_go_on(tmp_path, monkeypatch, cap
         assert leases_of(node.raft).granted_count == 0
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_three_hosts_see_each_write_at_once_and_an_expiry_for_good(tmp_path):
     async with TypedNodes(tmp_path, Empty) as cluster:
         nodes = list(cluster.running.values())

@@ -24,6 +24,6 @@ for cache in (backend, Cache(None, reader=lambda: reader).namespace("n", local_r
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_hit_lets_timers_and_other_greenlets_run():
     Program.run([sys.executable, "-c", PROGRAM], check=True, timeout=60)

@@ -270,7 +270,7 @@ print("rafthttp-cache" in f"{open('/proc/self/maps').read()} {files}")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @on_linux
 def test_a_forked_child_of_the_member_has_no_table():
     assert Program.check_output([sys.executable, "-c", FORK]).split() == [b"False", b"True"]

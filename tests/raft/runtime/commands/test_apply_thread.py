@@ -314,7 +314,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_hanging_command_does_not_keep_the_process_from_ending():
     line = [sys.executable, "-c", _ENDS_DURING_A_COMMAND]
     ended = Program.run(line, capture_output=True, text=True, timeout=60, check=True)

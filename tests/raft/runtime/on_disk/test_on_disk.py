@@ -539,7 +539,7 @@ async def test_each_configuration_is_stored_once():
     assert await host.append() == "M++M+"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @with_and_without_snapshot
 @pytest.mark.parametrize("kind", [Stored, Skipping])
 async def test_the_command_leaves_a_recovery_to_the_application(tmp_path, kind, has_snapshot):

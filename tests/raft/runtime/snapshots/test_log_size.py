@@ -80,7 +80,7 @@ async def test_a_snapshot_that_another_process_took_raises_the_limit_too(is_rece
         await until(lambda: raft.stats()["last_snapshot_index"] > index)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_few_large_entries_lead_to_a_snapshot_and_a_small_file(tmp_path: Path) -> None:
     config = Config(snapshot_threshold_bytes=90 * MIB)
     async with Node(EmptyFSM(), data_dir=tmp_path, config=config) as node:

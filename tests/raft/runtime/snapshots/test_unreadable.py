@@ -170,7 +170,7 @@ async def test_a_later_leader_with_a_damaged_log_sends_a_snapshot_too():
         assert cluster.rafts["n2"].stats()["log_error_index"] == index + 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @in_virtual_time
 async def test_without_any_remedy_the_cluster_serves_on_quietly_until_the_entry_is_read(caplog):
     async with faulty_cluster(make_fsm=WithoutSnapshots) as cluster:

@@ -11,7 +11,7 @@ import pytest
 from harness.processes.program import Program
 from tools.pythons import ROOT
 
-GATE = [f"make {name}" for name in ("test", "verify", "test-types", "test-cheap", "test-journeys")]
+GATE = [f"make {name}" for name in ("test", "verify", "test-cheap", "test-journeys")]
 _RECORDER = """#!/bin/sh
 call="${0##*/} $*"
 echo "$call" >>calls

@@ -1,8 +1,7 @@
 """mypy and pyright, both strict, accept users' code and find the mistakes in it.
 
-`make test` does not install the checkers, so pytest does not collect this file by itself:
-`make test-types`. The code is copied out of the repository, so the checkers see the installed
-package and none of the project's settings.
+The code is copied out of the repository, so the checkers see the installed package and none of the
+project's settings.
 """
 
 import json
@@ -13,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness.processes.program import Program
+
+pytestmark = pytest.mark.gate  # whatever they cost
 
 SAMPLE = Path(__file__).with_name("sample.py")
 EXAMPLES = Path(__file__).parents[2] / "examples"

@@ -8,11 +8,13 @@ import json
 import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
 import rafthttp
 from harness.processes.program import Program
+from rafthttp.interpreter.lazy_imports import load_lazy_imports
 
 pytestmark = pytest.mark.slow
 
@@ -107,6 +109,16 @@ def test_a_bare_raft_has_loaded_the_names_of_its_two_packages_and_no_node():
         "rafthttp.http.uvicorn_support.choose",
     }
     assert "rafthttp.node" not in loaded
+
+
+def test_a_missing_extra_fails_at_its_use_and_keeps_no_other_name_from_loading(monkeypatch):
+    module = ModuleType("with_an_extra")
+    exec("lazy import no_such_extra\nlazy import json", vars(module))
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    load_lazy_imports(module.__name__)
+    assert vars(module)["json"] is json
+    with pytest.raises(ImportError, match="no_such_extra"):
+        _ = module.no_such_extra
 
 
 def test_freezegun_can_read_every_lazy_name_in_a_program_without_settings_of_django():

@@ -226,6 +226,12 @@ def test_a_type_parameter_may_replace_a_type_variable_that_the_code_names(releas
     assert replay_with(earlier, release(*cast, *GENERIC)).total == 8
 
 
+def test_a_function_that_names_type_variables_may_not_change(release):
+    named = [("LIMIT = 5", "import typing\nLIMIT = 5"), ("assert ", "assert typing.TypeVar and ")]
+    with pytest.raises(ReplicaFailedError, match="in `check`"):
+        replay_with(release(*named), release(*named, ("price < LIMIT", "price <= LIMIT")))
+
+
 @pytest.mark.parametrize("change", EDITS)
 def test_an_edit_under_the_same_version_replays_nothing_and_is_named(release, change):
     replacements, named = EDITS[change]

@@ -97,9 +97,10 @@ def test_a_later_release_keeps_the_checksums_of_the_defaults_for_the_way_back():
     assert "first_defaults" not in description
 
 
-def test_another_address_is_another_default():
+@pytest.mark.parametrize("other", ["::ffff:1.2.3.5", "2001:db8::102:304"])
+def test_another_address_is_another_default(other):
     class Moved(Gate):
-        proxy: IPv6Address = IPv6Address("::ffff:1.2.3.5")
+        proxy: IPv6Address = IPv6Address(other)
 
     assert "proxy has another default" in open_data_of_0_13(Gate, Moved).rules.refusal
 

@@ -1,4 +1,4 @@
-# The versions are those that pyproject.toml pins; `make verify` installs them.
+# The versions are those that constraints.txt pins; `make verify` installs them.
 repos:
   - repo: local
     hooks:
@@ -6,9 +6,9 @@ repos:
         name: ruff check
         entry: .venv/bin/ruff check --fix
         language: system
-        types_or: [python, pyi]
+        types: [python]
       - id: ruff-format
         name: ruff format
         entry: .venv/bin/ruff format
         language: system
-        types_or: [python, pyi]
+        types: [python]

@@ -24,7 +24,7 @@ The end of the block stops each server as an operator does. It fails if a proces
 that process. After a failure it prints the output of all hosts.
 
 `servers.py` has the servers. `applications` has the Flask, Django and FastAPI applications; its
-`shared.py` lists their routes. This package needs the extra `test`, so its tests belong in
+`shared.py` lists their routes. This package needs the group `test`, so its tests belong in
 `tests/process` or `tests/proxy`, which `make test` does not import.
 
     with Load(hosts.others(leader)) as load:  # of `load.py`: writes and reads all the time

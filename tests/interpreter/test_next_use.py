@@ -1,4 +1,4 @@
-"""What the compiled code of an expression will do with a value, on each version of Python."""
+"""What the compiled code of an expression will do with a value."""
 
 import itertools
 import random

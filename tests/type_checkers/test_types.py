@@ -13,7 +13,8 @@ import pytest
 
 from harness.processes.program import Program
 
-pytestmark = pytest.mark.gate  # whatever they cost
+# The gate keeps them, although each reads the whole package.
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(900)]
 
 SAMPLE = Path(__file__).with_name("sample.py")
 EXAMPLES = Path(__file__).parents[2] / "examples"

@@ -1,6 +1,6 @@
 """Run uv with the package index that is set for pip: `python -m tools.uv ARGUMENTS`.
 
-uv reads neither pip's files nor its variables. A variable that is set for uv itself wins.
+uv reads neither pip's files nor its variables. A variable that is already set wins.
 """
 
 import ast
@@ -19,6 +19,13 @@ _VARIABLES: Final = {
     "find-links": ("UV_FIND_LINKS", ","),
     "trusted-host": ("UV_INSECURE_HOST", " "),
 }
+_SINGLE_VALUES: Final = (
+    ("cert", "SSL_CERT_FILE"),
+    ("client-cert", "SSL_CLIENT_CERT"),
+    ("proxy", "HTTP_PROXY"),
+    ("proxy", "HTTPS_PROXY"),
+)
+_TRUE: Final = ("1", "on", "true", "yes")
 
 
 def read_pip_settings() -> dict[str, str]:
@@ -43,11 +50,15 @@ def translate(settings: dict[str, str]) -> dict[str, str]:
     # pip trusts the system's authorities, and takes the best version from all indexes.
     variables["UV_SYSTEM_CERTS"] = "1"
     variables["UV_INDEX_STRATEGY"] = "unsafe-best-match"
-    if authorities := settings.get("cert"):
-        variables["SSL_CERT_FILE"] = authorities
+    for name, variable in _SINGLE_VALUES:
+        if value := settings.get(name):
+            variables[variable] = value
     return variables
 
 
 if __name__ == "__main__":
-    environment = translate(read_pip_settings()) | dict(os.environ)
-    os.execve(sys.executable, [sys.executable, "-m", "uv", *sys.argv[1:]], environment)  # noqa: S606
+    pip_settings = read_pip_settings()
+    # uv has no variable for this one.
+    no_index = ["--no-index"] if pip_settings.get("no-index", "").lower() in _TRUE else []
+    command = [sys.executable, "-m", "uv", *sys.argv[1:], *no_index]
+    os.execve(sys.executable, command, translate(pip_settings) | dict(os.environ))  # noqa: S606

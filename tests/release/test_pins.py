@@ -115,8 +115,9 @@ def indexes(tmp_path):
         ("[global]\nindex-url = {1}", {"UV_DEFAULT_INDEX": "{0}"}, 1),
         ("[global]\nindex-url = {0}\nextra-index-url =\n  {0}\n  {1}", {}, 2),
         ("[global]\nindex-url = {0}", {"PIP_FIND_LINKS": "{0}/sample {1}/sample"}, 2),
+        ("[global]\nindex-url = {1}\nno-index = true\nfind-links = {0}/sample", {}, 1),
     ],
-    ids=["file", "section", "variable", "uv's variable", "further indexes", "links"],
+    ids=["file", "section", "variable", "uv's variable", "further indexes", "links", "no index"],
 )
 def test_uv_installs_from_the_index_that_is_set_for_pip(
     file, variables, version, indexes, tmp_path

@@ -1,8 +1,12 @@
 """An outage that visitors see makes one event a minute in Sentry, whatever the framework."""
 
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from harness.processes.sentry import run_beside_sentry
+from rafthttp.support.sentry import ErrorEvents
 
 VIEW = """
 import asyncio, logging, time, httpx
@@ -127,3 +131,12 @@ def test_the_limit_holds_for_a_site_that_only_uses_an_adapter(site, adapter, tmp
     assert statuses == [500] * 4
     kinds = ["caught" if error == "caught" else "outage" for error in errors]
     assert kinds == ["caught", "outage", "caught"] * 2, errors  # at 0 s and 60 s
+
+
+def test_an_sdk_without_a_global_scope_is_left_alone_and_a_later_one_is_still_found(monkeypatch):
+    events, processors = ErrorEvents(), []
+    scope = SimpleNamespace(add_error_processor=processors.append)
+    for scopes in (SimpleNamespace(), SimpleNamespace(get_global_scope=lambda: scope)):
+        monkeypatch.setitem(sys.modules, "sentry_sdk", SimpleNamespace(Scope=scopes))
+        events.turn_on()
+    assert len(processors) == 1

@@ -18,3 +18,9 @@ from rafthttp.http.security.signatures import SIGNATURE_HEADER
 )
 def test_the_advice_names_the_setting(headers, body, advice):
     assert describe(ClientResponse(400, Headers(headers), body), "/raft").endswith(advice)
+
+
+def test_a_worker_that_asks_for_websocket_is_not_taken_for_another_application():
+    advice = describe(ClientResponse(426, Headers([]), b""), "/raft", is_upgrade=True)
+    assert "cannot hand over its socket" in advice
+    assert "no node is at" not in advice

@@ -7,6 +7,9 @@ from pathlib import Path
 import pytest
 import uvicorn
 
+from rafthttp import ConfigError
+from rafthttp.http import Handler
+
 PACKAGE = Path(__file__).parents[3] / "src" / "rafthttp"
 HOME = PACKAGE / "http" / "uvicorn_support"
 
@@ -96,3 +99,13 @@ def test_the_listed_attributes_are_those_that_the_folder_uses():
 def test_each_kind_of_use_is_found(source):
     assert SIGNS.search(source)
     assert list(internals_in(source))
+
+
+def test_an_endpoint_refuses_only_a_uvicorn_that_takes_a_body_for_a_request(monkeypatch):
+    for version in ("0.59.0", "0.100.2", "1.0.0rc1"):
+        monkeypatch.setattr("uvicorn.__version__", version)
+        Handler()
+    for version in ("0.58.3", "0.9.1"):
+        monkeypatch.setattr("uvicorn.__version__", version)
+        with pytest.raises(ConfigError, match=f"this is {version}: pip install --upgrade uvicorn"):
+            Handler()

@@ -117,7 +117,8 @@ def is_free(directory):
 
 
 def run(terminal, command, exit_code=0):
-    return terminal.run(f"$ ({command})", exit_code=exit_code)
+    output = terminal.run(f"$ ({command})", exit_code=exit_code)
+    return re.sub(r".* was blocked for .*\n", "", output)  # a member's warning on a busy machine
 
 
 def first_line(terminal, command):

@@ -20,7 +20,7 @@ async def run(directory, addresses, *arguments):
     return await asyncio.to_thread(cli.run, line)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_commands_pass_over_a_member_that_is_down_and_one_that_has_left(tmp_path, capsys):
     with socket.socket() as down:
         down.bind(("127.0.0.1", 0))

@@ -48,7 +48,7 @@ async def behind_relay(kind, *, has_second=False, timeout=60):
         yield node, relay, caller
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, monkeypatch):
     monkeypatch.setattr(streams, "CONNECTIONS_MAX", 3)
     async with behind_relay(kind) as (node, _, caller):
@@ -175,7 +175,7 @@ async def test_a_member_that_knows_neither_session_nor_class_gets_both(kind):
         assert await caller.call(Tally.add) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_stale_query_needs_no_quorum_and_a_command_is_refused(kind, tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     async with TypedNodes(tmp_path, Tally) as nodes:

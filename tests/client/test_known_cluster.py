@@ -84,7 +84,7 @@ async def test_no_call_goes_to_another_cluster_while_the_own_one_answers(calls, 
         assert not changes(caplog)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_client_follows_a_new_cluster_with_a_warning_and_without_its_locks(caplog):
     async with two_clusters() as ((old, new), direct, listed), AsyncExitStack() as stack:
         client = connect_to(listed, Client)
@@ -109,7 +109,7 @@ async def test_a_client_follows_a_new_cluster_with_a_warning_and_without_its_loc
         assert old.state.value == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_subscription_goes_on_in_the_new_cluster():
     async with (
         two_clusters() as ((_, new), direct, listed),

@@ -97,7 +97,7 @@ async def cancel(task):
         return await task
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
     async with layers() as (node, one, other):
         await one.group_send("nobody", message(0))  # opens the session
@@ -110,7 +110,7 @@ async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
         assert rest == [first] * 19
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_joining_and_leaving_do_not_overtake_a_message():
     async with layers() as (_, layer, _):
         channel = await layer.new_channel()
@@ -260,7 +260,7 @@ async def test_a_message_that_a_cancelled_receive_has_removed_waits_for_the_next
         assert await unread(layer, "jobs") == [1]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_each_message_of_a_plain_channel_reaches_one_of_its_workers():
     async def application(scope, receive, send):
         while True:

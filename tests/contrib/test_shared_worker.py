@@ -44,7 +44,7 @@ def run_worker(tmp_path, start_method, directory):
     return Program.run(command, capture_output=True, text=True, check=True)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("start_method", ["fork", "spawn", "forkserver"])
 def test_a_child_reads_and_sets_the_flags_of_its_worker(tmp_path, start_method):
     done = run_worker(tmp_path, start_method, tmp_path)

@@ -113,7 +113,7 @@ async def test_operators_see_it_with_the_counts_of_a_worker(monkeypatch):
     assert script.endswith(Path(inbox.__file__).with_name("card.js").read_text())
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_all_members_have_its_state_and_sum_its_counts(tmp_path):
     async with TypedNodes(tmp_path, Empty) as nodes:
         first, second, third = nodes.running.values()

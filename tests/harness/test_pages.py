@@ -23,7 +23,7 @@ def test_a_terminal_keeps_variables_and_checks_output_and_exit_codes(tmp_path: P
             terminal.run("$ false | cat\n")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_reader_has_only_what_the_page_gives(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTHTTP_URL", "http://127.0.0.1:1")
     find = "python -c 'from importlib.util import find_spec; print(bool(find_spec(\"{}\")))'"

@@ -87,7 +87,7 @@ def test_a_failure_of_the_core_is_saved_with_its_faults_and_messages(monkeypatch
         assert part in text
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_failure_of_servers_is_saved_with_their_logs(monkeypatch, capsys, caplog):
     after_the_election(monkeypatch, broken)
     assert main(["--servers", *ONE_SEED]) == 1
@@ -98,7 +98,7 @@ def test_a_failure_of_servers_is_saved_with_their_logs(monkeypatch, capsys, capl
     assert caplog.records == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_hang_is_saved_with_its_stack_and_the_next_seed_runs(monkeypatch, capsys):
     monkeypatch.setattr("harness.simulate._SHRUNK_MAX", 3)
     monkeypatch.setattr("harness.simulate._SEED_SECONDS_MAX", 10_000)

@@ -66,7 +66,7 @@ async def keeps_its_leader(what, who, seconds):
     return hosts.leading() is leader and leader.raft.current_term == term
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("who", ["leader", "follower", "all"])
 @pytest.mark.parametrize("what", ["state machine", "handler"])
 @in_virtual_time

@@ -168,7 +168,7 @@ def test_a_start_that_is_refused_without_a_reason_is_found(monkeypatch):
         simulate_site(0, Plan(1, (), ()))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_idle_consumer_that_writes_too_much_is_found_amid_other_writes(monkeypatch):
     monkeypatch.setattr(consumer, "RENEWALS", 9)
     with pytest.raises(InvariantError, match=r"^idle:"):

@@ -28,12 +28,12 @@ def test_pytest_is_noticed_without_variables_and_is_remembered(monkeypatch):
     assert runners.is_under_test_runner()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_program_that_a_test_starts_is_no_test():
     assert output_of(f"import pytest{SUITE}print(is_under_test_runner())", "test") == ["False"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_suite_counts_only_while_it_runs_and_never_after_a_real_member():
     ask = "print(is_under_test_runner())"
     assert output_of(f"{SUITE}kept = run(int); {ask}; run(lambda: {ask})") == ["False", "True"]

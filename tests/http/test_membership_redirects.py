@@ -100,7 +100,7 @@ async def test_a_layer_needs_only_its_dial_function_for_tls_as_in_go(tls):
     assert made == ["join", "leave"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_previous_release_joins_and_leaves_through_a_follower(tls, tmp_path):
     release = build(PREVIOUS)
     (tmp_path / "joiner.py").write_text(JOINER)

@@ -260,7 +260,7 @@ async def test_without_a_quorum_reads_are_503_writes_504_and_stale_reads_go_on(
             assert (await other.get("/healthz")).status_code == 503
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_status_describes_the_node_and_its_cluster(services: Any, http: Any) -> None:
     async with services(2) as (n1, n2), http(n2) as client:
         assert (await client.get("/kv")).status_code == 200  # everything committed is here

@@ -128,7 +128,7 @@ async def test_a_node_that_never_answers_is_not_used_first_again(services: Any) 
     frozen.close()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_cancelled_calls_lose_no_connections(services: Any) -> None:
     """The pool lost some of them, and with the last of its 100 the client reached nobody."""
     async with services() as (member,), KVClient([member.url]) as client:

@@ -30,7 +30,7 @@ async def two_services():
         yield nodes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_write_goes_to_another_cluster_only_once_the_own_one_is_gone(caplog):
     def relay_for(number):
         async def serve(reader, writer):

@@ -49,7 +49,7 @@ async def test_a_read_has_conditions_too(services: Any, http: Any) -> None:
             assert (await client.get("/kv/k", headers={name: '"a"'})).status_code == other
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_repeat_gets_the_first_answer(services: Any, http: Any) -> None:
     async with services(2) as (_, follower), http(follower) as client:
 

@@ -120,7 +120,7 @@ async def test_a_page_passes_over_a_bounded_number_of_expired_keys(services, htt
         assert found == [(["a", "c"], "c"), ([], "j"), (["z"], None)]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("short_slots")
 async def test_an_idle_cluster_removes_a_key_and_a_watch_reports_it(services):
     async with services(2) as members, KVClient(members[1].url) as client:

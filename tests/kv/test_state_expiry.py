@@ -30,7 +30,7 @@ def restored(fsm):
     return other
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(5))
 def test_keys_expire_as_in_a_dictionary_with_a_clock(seed, monkeypatch):
     """The time of the entries also goes back, and removals are applied late."""

@@ -94,7 +94,7 @@ async def test_a_client_with_a_hundred_watches_can_still_write(services: Any) ->
         assert {(await anext(events)).key for events in watches} == {"a"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(
     services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

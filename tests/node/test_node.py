@@ -134,7 +134,7 @@ async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
         assert len(fsm(nodes[2]).commands) == count
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_read_on_any_member_includes_all_acknowledged_writes() -> None:
     async with cluster() as nodes:
         for number in range(20):
@@ -146,7 +146,7 @@ async def test_a_read_on_any_member_includes_all_acknowledged_writes() -> None:
             assert reader.raft.applied_index >= index
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_an_exception_of_the_state_machine_reaches_the_caller() -> None:
     async with cluster() as nodes:
         with pytest.raises(KeyError, match="asked to"):
@@ -192,7 +192,7 @@ def count_forwards(leader: Node) -> list[ForwardRequest]:
     return seen
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
     async with cluster() as nodes:
         seen = count_forwards(nodes[0])
@@ -204,7 +204,7 @@ async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
         assert [request.op for request in seen] == ["apply", "read_index"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_leader_in_go_that_accepts_no_forwards_is_a_definite_not_leader_error() -> None:
     """As a Go leader answers: 405."""
     refused = []
@@ -256,7 +256,7 @@ async def test_a_command_that_may_have_reached_the_leader_is_not_sent_again(
         assert fsm(nodes[0]).commands.count(msgpack.packb("once")) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
@@ -271,7 +271,7 @@ async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
         assert fsm(nodes[0]).commands.count(msgpack.packb("once")) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_failed_read_is_repeated() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
@@ -289,7 +289,7 @@ async def test_a_failed_read_is_repeated() -> None:
         assert next(failures, None) is None
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_commands_wait_for_the_next_leader() -> None:
     async with cluster() as nodes:
         await nodes[0].raft.shutdown()
@@ -318,7 +318,7 @@ async def test_a_command_that_is_too_large_is_refused() -> None:
             await node.apply(b"x" * 10)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_every_member_can_leave_but_the_last_voter() -> None:
     async with cluster() as nodes:
         await nodes[2].leave()
@@ -330,7 +330,7 @@ async def test_every_member_can_leave_but_the_last_voter() -> None:
             await nodes[1].leave(timeout=2)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_members_may_need_a_token_beside_the_secret() -> None:
     async with cluster(authorize=bearer_token("t" * 16), headers=token_headers("t" * 16)) as nodes:
         assert await nodes[1].apply(msgpack.packb("with")) == "with"

@@ -59,7 +59,7 @@ def test_the_search_finds_assignments_to_fields_of_the_parts(statement, is_found
     assert bool(find_assignments(statement, PART)) is is_found
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_no_way_to_run_a_member_assigns_to_a_field_of_the_runner_host_or_state_machine():
     found = []
     for path in sorted(PACKAGE.rglob("*.py")):

@@ -168,7 +168,6 @@ def manifest() -> dict[str, Any]:
     return {f"{one['kind']}/{one['metadata']['name']}": one["spec"] for one in objects}
 
 
-@pytest.mark.gate
 def test_the_manifest_is_valid_and_gets_its_files_from_the_commands_of_the_page() -> None:
     with Terminal(ROOT) as terminal:
         checked = terminal.run("$ kubernetes-validate --strict deploy/gunicorn/kubernetes.yaml")

@@ -125,7 +125,7 @@ def test_a_random_state_is_written_whole(seed):
     check_state(seed, list(SHAPES)[seed % len(SHAPES)])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("first_step", MAKERS)
 def test_states_with_each_kind_of_value_are_written_whole(first_step):
     for number in range(4):

@@ -209,7 +209,7 @@ def test_a_name_that_is_ambiguous_or_only_ends_a_key_deletes_nothing(site):
     assert cache.get("menu", version=2) == "new"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_get_shows_each_type_and_unpickles_nothing(site, monkeypatch):
     cache = site.django()
     cache.set("list", [1, 2], 7200)
@@ -241,7 +241,7 @@ def test_get_shows_each_type_and_unpickles_nothing(site, monkeypatch):
     assert site.get("default", "SlidingWindow")["type"] == "sliding window"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_terminal_gets_only_text_and_a_pipe_the_exact_bytes(site, monkeypatch):
     largest = bytes(range(256)) * (16 << 10)
     odd = site.cache.namespace(ODD)

@@ -218,6 +218,7 @@ async def test_a_name_that_nobody_holds_releases_nothing(tmp_path, capsys):
         assert operator.revoked() == []
 
 
+@pytest.mark.wide
 async def test_a_job_is_listed_with_all_and_begins_again_after_a_release(tmp_path, capsys):
     fences = []
 

@@ -38,7 +38,7 @@ def test_a_text_for_several_servers_names_none(text):
         _find_id(OVERVIEW, text)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_is_made_leader_and_removed_by_its_url(tmp_path, monkeypatch):
     transfer = AsyncMock(return_value="n1")
     remove = AsyncMock()

@@ -113,7 +113,7 @@ async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path,
         assert b64decode(json.loads(line)["body_base64"]) == add_age(body, Age(1, is_exact=True))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_number_finds_a_message_in_every_state_but_in_no_other_queue(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         node = operator.node
@@ -157,7 +157,7 @@ async def test_the_report_of_a_dead_letter_is_shown_as_such(tmp_path, capsys):
             assert (fields["state"], fields["is_report"]) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_pipe_gets_the_largest_body_exactly_and_a_terminal_only_text(
     tmp_path, capsysbinary, monkeypatch
 ):

@@ -261,7 +261,7 @@ def test_a_broadcast_queue_gets_all_tasks_of_a_run_in_order(beats):
     assert [message.decode()[0] for message in got] == [[0], [1]]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_run_that_is_too_large_for_one_command_is_skipped_with_a_warning(beats, caplog):
     beat = beats.start(options={"headers": {"padding": "x" * (7 << 20)}})
     applied = add_task(beat, 5)

@@ -116,7 +116,7 @@ def outcome_of(store, *arguments):
         return EncodeError
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 @pytest.mark.parametrize("is_extended", [False, True])
 def test_several_workers_store_what_celery_would(member, serializer, is_extended):

@@ -158,7 +158,7 @@ def test_a_chord_fails_although_its_error_callback_exits(app):
     assert result.state == "FAILURE"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("has_chain", [False, True], ids=["task", "chain"])
 def test_each_error_callback_of_nested_chords_is_sent_once(member, request, has_chain):
     request.addfinalizer(pools.reset)

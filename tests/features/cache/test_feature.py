@@ -213,7 +213,7 @@ def test_keys_last_their_ttl_while_and_after_a_leader_has_a_wrong_clock(error):
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_follower_whose_clock_is_ahead_expires_nothing_and_asks_the_log_once():
     async def scenario(cluster):
         leader, follower, _ = cluster.all

@@ -54,7 +54,7 @@ def test_a_key_expires_exactly_at_its_deadline_and_stays_away():
         copies.members = [one.restarted() for one in copies.members]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_flood_evicts_the_oldest_of_its_own_namespace_only():
     copies = Copies()
     pages = copies.cache.namespace("pages", size_max=300 * 304)

@@ -216,7 +216,7 @@ def test_one_function_is_several_jobs_by_their_names() -> None:
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_job_beyond_the_limit_is_refused() -> None:
     node = Node(Empty)
     for number in range(jobs.JOBS_MAX):

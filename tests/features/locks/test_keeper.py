@@ -82,7 +82,7 @@ async def test_a_lock_is_renewed_while_its_block_runs() -> None:
         assert not lock.lost
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:
         node = nodes.running[0]
@@ -272,7 +272,7 @@ async def test_a_waiter_sees_its_turn_in_a_snapshot() -> None:
             task.cancel()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_waiter_gets_its_lock_while_its_web_server_drains(tmp_path, monkeypatch) -> None:
     def patient(*arguments, **options):
         return config(*arguments, **options | {"timeout_graceful_shutdown": 30})

@@ -156,7 +156,7 @@ async def test_a_task_gets_its_earlier_messages_in_the_present_shape(tmp_path, k
     )
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("kind", KINDS)
 async def test_the_trial_refuses_messages_with_an_earlier_type(tmp_path, kind, caplog):
     first, marked = kind(None)

@@ -145,6 +145,7 @@ def test_a_task_expires_during_a_drain(shops, runs):
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_the_queues_of_adapters_deliver_and_count_as_no_run(shops):
     async def consume(node):
         delivered = asyncio.Event()

@@ -157,6 +157,7 @@ def test_an_error_after_the_pause_counts_although_the_task_has_waited(shops, run
     shops.loop.run(main())
 
 
+@pytest.mark.wide
 def test_another_error_counts_in_a_pause_too(shops, runs):
     async def work(*_):
         raise ValueError("no such account")

@@ -120,7 +120,7 @@ def test_copies_with_other_bytes_for_equal_values_agree(version):
     assert agree(members)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_state():
     for name in ("last_message", "last_broadcast", "clock_ns", "queued_bytes_max"):
         members = shops(9)

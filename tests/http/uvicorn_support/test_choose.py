@@ -43,7 +43,7 @@ def test_the_installed_uvicorn_passes_the_trial_silently(protocol, caplog) -> No
     assert not caplog.records
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "name",
     [

@@ -159,6 +159,7 @@ def test_a_replay_gets_the_switches_again():
     assert attributes_of(classes) == before
 
 
+@pytest.mark.wide
 def test_rules_that_were_replaced_still_build_the_earlier_values():
     shop, classes = declare(2)
     before = attributes_of(classes)

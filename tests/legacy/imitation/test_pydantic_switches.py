@@ -156,18 +156,21 @@ WRAPPING = [by_adapter, by_bare_adapter, by_wrapper, by_deferred_wrapper, by_gen
 OF_MODELS = [by_subclass, by_base_class, by_json, by_strings, by_assignment]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("way", [*WRAPPING, *OF_MODELS, by_wrapping_dataclass])
 def test_a_way_that_was_prepared_at_import(way):
     order = model(*MARKED)
     check_way(model, order, way(order))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("way", [*WRAPPING, by_subclass])
 def test_a_way_that_the_command_prepares(way):
     order = model(*MARKED)
     check_way(model, order, lambda: way(order)())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("make", [dataclass, named_tuple])
 def test_an_adapter_of_a_plain_class(make):
     order = make(*MARKED)
@@ -261,6 +264,7 @@ DUMPS = {
 }
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("way", DUMPS.values(), ids=DUMPS)
 def test_only_a_command_dumps_the_earlier_type(way):
     first = priced(int)

@@ -324,6 +324,7 @@ async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
             assert condition(nodes.running[number]) is CopyCondition.REPLAY_DIFFERS
 
 
+@pytest.mark.wide
 async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_meanwhile(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "large", 20)

@@ -39,7 +39,7 @@ async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
         assert set(acknowledged) <= set(await orders(node))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_sole_voter_applies_its_whole_log_before_its_last_snapshot(tmp_path):
     acknowledged = []
 

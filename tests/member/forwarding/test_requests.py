@@ -177,7 +177,7 @@ async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() ->
         assert Counter(await applied(members)) == {b"first": 1, b"a": 2, b"b": 100}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
     async with cluster(election_timeout=5.0) as members:
         leader, follower, large = members[0], members[1].node, bytes(100_000)
@@ -205,7 +205,7 @@ async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -
         assert await applied(members) == [b"first", b"a"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_lost_answer_to_the_opening_of_a_session_opens_another() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -287,7 +287,7 @@ async def test_a_request_id_is_known_after_a_restart(tmp_path: Path) -> None:
     assert fsm.commands == [b"a", b"b", b"b"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_another_payload_under_the_same_request_id_is_refused_on_every_node() -> None:
     async with cluster() as members:
         leader, follower = members[0].node, members[1].node

@@ -325,7 +325,7 @@ async def test_a_pause_of_the_leader_is_no_answer_of_a_dead_server() -> None:
         assert silent_for(n1, n3) >= before
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_staging_server_gets_its_vote_and_a_nonvoter_does_not() -> None:
     async with cluster(3) as members:
         n1, by_hand, staging = members.nodes

@@ -140,7 +140,7 @@ async def test_without_all_members_the_log_and_the_probe_name_a_repair(tmp_path,
         await settled(nodes)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("impatient")
 async def test_a_long_wait_is_a_warning_without_data_and_with_it(tmp_path, at, caplog):
     async with running(tmp_path, at[:1], at[:2]):

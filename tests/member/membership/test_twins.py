@@ -45,7 +45,7 @@ def copy_of(data_dir):
     return shutil.copytree(data_dir, data_dir.with_name("copy"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("of_leader", "is_clone"),
     [

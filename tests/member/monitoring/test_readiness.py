@@ -64,6 +64,7 @@ def is_ready(reason):
     return reason is None
 
 
+@pytest.mark.wide
 async def test_a_member_is_not_ready_while_it_stays_behind_another(tmp_path, monkeypatch):
     async with in_command(tmp_path) as (nodes, fsms):
         monkeypatch.setattr(verdicts, "LAG_SECONDS", 0.5)

@@ -172,7 +172,7 @@ async def test_no_stale_query_runs_while_the_state_is_behind_an_earlier_answer()
         assert (is_allowed, reads.allows_stale_read()) == (False, True)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_that_has_left_refuses_a_stale_query(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 2) as nodes:
         node = nodes.running[1 - nodes.leader]
@@ -215,7 +215,7 @@ async def test_a_member_that_lost_its_disk_first_applies_what_was_committed_at_i
             assert Reads(driver, node.raft._calls, None).allows_stale_read() is is_allowed
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_stale_query_says_why_it_needs_a_leader_after_a_restart(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 2) as nodes:
         number = nodes.leader

@@ -168,7 +168,7 @@ async def test_copies_that_differ_keep_a_release_from_becoming_final(tmp_path, r
         assert (await run(node, "release", "activate", "--force"))[0] == 0
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_filled_field_is_named_and_needs_force(tmp_path, run, caplog):
     async with TypedNodes(tmp_path, Seats, size=1) as nodes:
         await call(nodes.running[0], "book", "a")

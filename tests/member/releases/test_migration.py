@@ -310,7 +310,7 @@ async def test_a_member_that_cannot_fork_tries_in_a_new_process(tmp_path, monkey
         assert (await node.read()).by_customer == {"ann": [0]}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_frozen_program_does_not_start_itself_for_a_trial(tmp_path, monkeypatch):
     program = tmp_path / "daemon"
     program.write_text(f"#!/bin/sh\ntouch '{tmp_path}/started'\n")
@@ -411,7 +411,7 @@ async def test_a_rollback_after_a_crash_in_the_migration_is_refused(tmp_path):
         assert (await node.read()).by_customer == {"ann": [0]}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_backup_that_is_nearly_done_when_its_trial_fails_is_removed(
     tmp_path, monkeypatch, caplog
 ):

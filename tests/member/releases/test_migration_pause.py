@@ -135,7 +135,7 @@ async def test_a_migration_that_outlasts_the_timeout_needs_no_operator(tmp_path)
         assert await patiently(nodes.running[0].call, Slow.total) == 495
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("first_use", ["command", "read"])
 async def test_the_first_use_of_a_single_member_activates_its_release(tmp_path, first_use):
     async with Node(CentShop, data_dir=tmp_path) as node:

@@ -119,7 +119,7 @@ async def test_a_worker_with_the_faulty_migration_is_reported(monkeypatch):
         await until(lambda: agreement.hold.offer() == ready_digest)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_wait_does_not_wait_with_a_wrong_secret(tmp_path, run):
     (tmp_path / "wrong").touch(0o600)
     (tmp_path / "wrong").write_text("0123456789abcdef" * 4)

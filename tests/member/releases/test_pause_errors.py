@@ -32,7 +32,7 @@ async def test_a_new_client_is_refused_by_an_old_member_and_told_of_maintenance_
         assert is_maintenance(caught.value) is is_paused
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_an_old_worker_of_a_new_member_tells_of_the_pause(tmp_path):
     async with LinkedHost() as host:
         async with Node(CentShop, data_dir=tmp_path) as old:

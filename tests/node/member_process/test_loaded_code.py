@@ -37,7 +37,7 @@ def test_a_changed_file_counts_only_for_a_worker_that_is_newer_than_the_member(f
     assert not code.welcome(hello(began - 1)).is_outdated
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_file_counts_only_with_other_content_that_the_worker_has_read(file):
     time.sleep(0.02)  # the clock of files is coarse
     code = LoadedCode(hello(0.1), began := time.time(), [])

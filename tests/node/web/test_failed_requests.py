@@ -375,7 +375,7 @@ sys.kept = list(sys.modules.values())  # so Python empties them one by one, blin
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_process_with_flask_exits_without_a_traceback():
     done = Program.run([sys.executable, "-c", LATE_MODULES], capture_output=True, check=True)
     assert done.stderr == b""

@@ -78,7 +78,7 @@ async def test_the_paths_of_the_node_are_served_whatever_the_application_has(
             assert (await client.get(path)).status_code == status, path
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_cluster_works_behind_all_of_them(tmp_path):
     listeners = [loopback_listener() for _ in range(3)]
     members = [address_of(one) for one in listeners]

@@ -75,7 +75,6 @@ def run_without_keys(directory, *command):
     )
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("command", ["migrate", "check --fail-level WARNING"])
 def test_a_build_step_only_warns_of_each_missing_key(tmp_path, command):
     result = run_without_keys(tmp_path, *command.split())
@@ -84,7 +83,6 @@ def test_a_build_step_only_warns_of_each_missing_key(tmp_path, command):
         assert result.stderr.count(f"{setting}: cannot read the key file") == 1
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "command",
     [

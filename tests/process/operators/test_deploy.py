@@ -145,7 +145,6 @@ def manifests(members: str = MEMBER_MANIFEST) -> dict[str, Any]:
     return {f"{one['kind'].lower()}/{one['metadata']['name']}": one for one in objects}
 
 
-@pytest.mark.gate
 def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     files = f"{ROOT}/{MEMBER_MANIFEST} {ROOT}/deploy/kubernetes/restore.yaml"
     with Terminal(tmp_path) as terminal:
@@ -178,7 +177,6 @@ esac
 """
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("down", "broken", "deleted"),
     [(0, None, 3), (5, None, 3), (1000, None, 0), (0, 0, 1), (0, 2, 3)],

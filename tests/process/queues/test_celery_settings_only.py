@@ -76,7 +76,6 @@ def test_a_worker_and_its_probe_need_only_the_url(site):
     Program.run([*probe, "-t", str(TIMEOUT_SECONDS)], check=True, timeout=2 * TIMEOUT_SECONDS)
 
 
-@pytest.mark.gate
 def test_a_starting_node_learns_from_the_settings_that_views_may_block_its_loop():
     program = """
 import celery

@@ -498,6 +498,7 @@ def test_a_right_command_is_not_named(judge):
     assert judge(RIGHT) == ([], [])
 
 
+@pytest.mark.wide
 def test_a_command_is_named_although_two_runs_in_a_row_agree(judge):
     assert judge(SELDOM_DIFFERENT) == ([], SELDOM_DIFFERENT)
 

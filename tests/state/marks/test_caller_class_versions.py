@@ -179,6 +179,7 @@ async def test_a_part_that_is_just_dropped_refuses_no_late_call_and_no_result():
     assert await cluster.client("key", old.echo, contact("555")) == contact("")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("method", ["call", "enqueue"])
 async def test_in_a_task_an_old_client_waits_until_its_worker_stops(method, tmp_path, caplog):
     async with TypedNodes(tmp_path, OLD.shop, size=1) as nodes:

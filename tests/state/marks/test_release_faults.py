@@ -239,6 +239,7 @@ def pending_under_0_12():
     return members
 
 
+@pytest.mark.wide
 def test_a_release_that_0_12_has_activated_may_keep_back_and_a_bare_removed():
     members = pending_under_0_12()
     assert len(members.first.fsm.rules.find_release_faults()) == 2
@@ -251,6 +252,7 @@ def test_a_release_that_0_12_has_activated_may_keep_back_and_a_bare_removed():
         assert dict(member.state.value) == {"price": Decimal("4.5"), "fax": ""}
 
 
+@pytest.mark.wide
 def test_a_member_starts_if_the_last_entry_of_its_log_may_have_activated_such_a_release():
     members = pending_under_0_12()
     fsm = members.first.restarted().fsm

@@ -148,7 +148,7 @@ def machines(request):
     return releases(KINDS[request.param])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [1, 40], ids=["rows", "columns"])
 def test_three_releases_keep_every_value(machines, count):
     first, marked, clean = machines

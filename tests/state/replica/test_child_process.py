@@ -247,7 +247,7 @@ def test_a_refused_fork_names_the_reason(monkeypatch):
     assert gc.isenabled()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("first", ["", "import gevent.monkey; gevent.monkey.patch_all()"])
 def test_the_child_repeats_no_output_and_dies_with_its_parent(first):
     program = f"""{first}

@@ -377,7 +377,7 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
     assert sweep(members)[0] is is_equal
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("make", [dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))])
 @pytest.mark.parametrize("key", [int, lambda number: (number,)])
 def test_a_difference_is_found_at_both_ends_and_in_the_middle(make, key, monkeypatch):

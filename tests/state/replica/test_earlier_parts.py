@@ -319,6 +319,7 @@ def draw_history(draw, *, is_by_age):
     return History(releases, way == "converter" and bool(changes))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(24))
 def test_skipping_releases_ends_like_taking_each(seed):
     releases, may_be_refused = draw_history(random.Random(seed), is_by_age=True)

@@ -163,7 +163,7 @@ async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
         assert "Commands wait" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("fault", "text"),
     [
@@ -254,7 +254,7 @@ async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplo
         assert "still hangs" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("forks", "part", "name"),

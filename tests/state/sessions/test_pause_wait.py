@@ -155,7 +155,7 @@ async def test_a_refusal_after_an_unanswered_attempt_leaves_the_outcome_unknown(
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_error_keeps_its_class_from_the_leader_through_a_follower_to_a_client(tmp_path):
     async with TypedNodes(tmp_path, CentShop) as nodes:
         await nodes.running[0].call(CentShop.add, 1)

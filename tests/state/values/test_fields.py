@@ -46,7 +46,7 @@ def random_rows(rng):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(one, marks=pytest.mark.slow) for one in range(6, 24))]
+    "seed", [*range(6), *(pytest.param(one, marks=pytest.mark.wide) for one in range(6, 24))]
 )
 def test_tiny_steps_give_the_same_snapshot_and_the_same_state(monkeypatch, seed):
     rng, member = random.Random(seed), Members(Store).first
@@ -160,7 +160,7 @@ def measured_steps():
     return json.loads(Program.check_output(command, cwd=ROOT))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("name", LARGE)
 def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(measured_steps, name):
     blocks, sizes = measured_steps[name]

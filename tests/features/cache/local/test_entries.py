@@ -86,7 +86,7 @@ def random_request(rng):
     return rng.choice([*common * 5, requests.clear()])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(4))
 def test_what_no_effect_or_eviction_names_stays_as_it_is(seed, monkeypatch):
     rng, copies, kept, evictions = random.Random(seed), Copies(), {}, []

@@ -139,6 +139,7 @@ async def test_a_worker_with_the_old_code_does_not_read_euros_as_cents():
 
 
 @every_caller
+@pytest.mark.interpreted
 async def test_of_the_answers_of_0_12_only_those_from_before_a_change_are_lost(call, monkeypatch):
     monkeypatch.setattr(active_rules, "OLDEST_SERVED", 18)  # so the calls run as they did then
     cluster = Cluster(CENTS, library_version=18)

@@ -39,7 +39,6 @@ def cluster(monkeypatch):
     monkeypatch.setattr(starvation, "_FIRST_READ_SECONDS", 0.001)
     monkeypatch.setattr(starvation, "_KNOCK_SECONDS", 0.001)
     monkeypatch.setattr(starvation, "_REFUSAL_SECONDS", 3600)
-    monkeypatch.setattr(starvation, "_AGAIN_SECONDS", 3600)
     return Cluster()
 
 
@@ -57,8 +56,14 @@ async def test_all_clients_of_a_node_are_refused_until_a_member_reads(cluster, c
 
 @pytest.mark.parametrize(
     "errors",
-    [{OWN: None}, {LOCAL: None}, {LOCAL: NoMemberError("it starts")}, {LOCAL: SILENT}],
-    ids=["a free worker", "a leader", "no member", "a silent member"],
+    [
+        {OWN: None},
+        {LOCAL: None},
+        {OTHER: None},
+        {LOCAL: NoMemberError("it starts")},
+        {LOCAL: SILENT},
+    ],
+    ids=["a free worker", "a leader", "another host answers", "no member", "a silent member"],
 )
 async def test_calls_wait_if_that_hinders_nobody(cluster, caplog, errors):
     cluster.errors.update(errors)
@@ -83,29 +88,6 @@ async def test_a_program_that_is_no_wsgi_worker_never_looks(cluster):
     assert cluster.tasks.tasks == []
 
 
-async def test_a_member_that_alone_has_no_leader_is_seldom_made_way_for(cluster, caplog):
-    cluster.errors[OTHER] = None
-    client = cluster.client()
-    for _ in range(3):
-        client.suspect()
-        await until(lambda: not cluster.tasks.tasks)
-    assert caplog.text.count("no worker of this host is free") == 1
-    assert client.refusal() is None
-
-
-async def test_a_command_that_may_be_applied_goes_on_while_another_host_may_answer(
-    cluster, monkeypatch
-):
-    monkeypatch.setattr(starvation, "_OWN_READS", 10**9)
-    client = cluster.client()
-    client.suspect()
-    await until(client.refusal)
-    assert client.refusal(Outcome.UNKNOWN) is None
-    monkeypatch.setattr(starvation, "_OWN_READS", 0)
-    await until(lambda: client.refusal(Outcome.UNKNOWN))
-    await cluster.tasks.close()
-
-
 @pytest.mark.parametrize("other", [None, SILENT])
 async def test_a_blocked_loop_makes_way_for_its_member_unless_others_answer(cluster, other):
     cluster.worker.delays_member = True
@@ -122,7 +104,6 @@ async def test_calls_get_the_error_of_a_stopped_member_while_no_other_reads(clus
     client = cluster.client()
     client.suspect()
     await until(client.refusal)
-    await until(lambda: client.refusal(Outcome.UNKNOWN))
     refusal = cluster.client().refusal()
     assert isinstance(refusal, ShutdownError)
     assert (str(refusal), refusal.outcome) == ("add() raised MemoryError", Outcome.DEFINITE)
@@ -130,8 +111,7 @@ async def test_calls_get_the_error_of_a_stopped_member_while_no_other_reads(clus
     await cluster.tasks.close()
 
 
-async def test_calls_go_to_other_members_if_only_this_one_has_stopped(cluster, monkeypatch):
-    monkeypatch.setattr(starvation, "_OWN_READS", 10**9)  # a refusal would not end
+async def test_calls_go_to_other_members_if_only_this_one_has_stopped(cluster):
     cluster.errors.update({LOCAL: ShutdownError("add() raised MemoryError"), OTHER: None})
     client = cluster.client()
     client.suspect()

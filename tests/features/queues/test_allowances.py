@@ -219,3 +219,12 @@ def test_random_commands_keep_the_accounts_and_refuse_only_what_does_not_fit(see
             usage = copy.state.usage_of(scope)
             assert usage.size_bytes == due + delayed
             assert usage.delayed_bytes == (delayed if step >= activation else 0)
+
+
+def test_a_stored_refusal_escapes_a_joiner_as_every_release_has():
+    copy = QueueCopy()
+    copy.ask(calls.set_limit(None, 400))
+    copy.put(b"", "é\u200dé")
+    with pytest.raises(QueueFullError) as refusal:
+        copy.put(b"", "é\u200dé")
+    assert str(refusal.value).count(r"the queue é\u200dé") == 2

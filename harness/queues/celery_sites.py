@@ -103,10 +103,16 @@ class Site:
         return next(iter(self.ask(calls.read_stats("celery/celery"))), None)
 
     def wait_for(self, **figures: int) -> None:
-        """Wait until the default queue has these figures."""
+        """Wait until the default queue has these figures.
+
+        With `waiting=0, held=0`, no report of a dead letter may wait either. Only its size shows.
+        """
+        is_idle = figures.get("waiting") == figures.get("held") == 0
 
         def holds():
             now = self.figures()
+            if is_idle and now and now.size_bytes > now.delayed_bytes:
+                return False
             return now and all(getattr(now, name) == value for name, value in figures.items())
 
         wait_until(holds, f"the queue has {figures}")

@@ -174,7 +174,7 @@ With `--raw` and `--json`, the exact bytes are in `body_base64`.
 A message with `report` after its state (`is_report` in JSON) is not one that
 you sent. When a task of Celery or Django becomes a dead letter, this message
 asks the next worker to mark the result as failed. The task itself does not
-run again."""
+run again, and `rafthttp queue list` does not count the report as waiting."""
 
 _DUMP: Final = """\
 The output has the fields of the active release, with each item on a line of

@@ -184,7 +184,7 @@ async def test_the_key_of_administrators_sets_limits_and_another_secret_does_not
         operator.key_file = tmp_path / "admin"
         write_secret(operator.key_file, role_key(secret, Role.ADMIN))
         await operator.node._ask(put)
-        for which, text in ((["mail"], "nearly full; no consumer"), ([], "900 B of 1.0 kB.")):
+        for which, text in ((["mail"], "1.0 kB full; no consumer"), ([], "900 B of 1.0 kB.")):
             assert (await run("queue", "limit", "1kB", *which))[0].endswith("is 1.0 kB")
             async with asyncio.timeout(TIMEOUT_SECONDS):  # a member keeps its overview briefly
                 while not (await run("status"))[-1].endswith(text):

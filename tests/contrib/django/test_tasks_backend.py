@@ -151,9 +151,10 @@ def ask(backend, call, *args, **options):
 
 
 def counts(backend):
-    """Return how many messages are waiting, delayed, held and dead."""
-    found = ask(backend, calls.read_stats)
-    return next(((one.waiting, one.delayed, one.held, one.dead) for one in found), (0, 0, 0, 0))
+    """Return how many messages are waiting, delayed, held and dead. Reports count, too."""
+    dead = sum(figures.dead for figures in ask(backend, calls.read_stats))
+    states = [message.state for message in ask(backend, calls.peek, count=1000)]
+    return (*map(states.count, ("waiting", "delayed", "held")), dead)
 
 
 @pytest.mark.slow

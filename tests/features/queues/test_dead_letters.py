@@ -111,4 +111,8 @@ def test_operators_are_warned_before_the_refusal(caplog, scope):
     assert "take 1,600 bytes. At 2,000 bytes" in line
     metrics = {family.name: list(family.samples) for family in queue_metrics(copy.state, 0)}
     assert (metrics["queue_kept_bytes"], metrics["queues_kept_bytes"]) == ([(MAIL, 1600)], [[1600]])
-    copy.put(b"", MAIL)
+    fail(copy, MAIL, 1)
+    assert "full of dead letters" in read_status()
+    assert "nearly" not in read_status()
+    with pytest.raises(QueueFullError):
+        copy.put(b"", MAIL)

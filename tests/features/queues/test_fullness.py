@@ -9,6 +9,7 @@ from rafthttp.features.queues import calls, fullness
 from rafthttp.features.queues.fullness import FullnessWatch
 from rafthttp.features.queues.report import queue_metrics, summarize_queues
 from rafthttp.features.queues.terminal import describe
+from rafthttp.raft.errors import QueueFullError
 
 
 @pytest.fixture
@@ -47,6 +48,42 @@ def test_either_allowance_warns_while_it_still_has_room(caplog, clock, scope, su
     copy.put(b"", delay=delay)
 
 
+@pytest.mark.parametrize(
+    ("scope", "delay", "trouble", "total"),
+    [
+        ("q", 0, "full; no consumer", None),
+        ("q", 60, "full of delayed messages", None),
+        (None, 0, "full by the limit of all queues; no consumer", "full"),
+        (None, 60, "full by the limit of all queues", "full of delayed messages"),
+    ],
+)
+def test_a_queue_is_full_exactly_while_it_refuses_its_tasks(scope, delay, trouble, total):
+    copy = QueueCopy()
+    copy.ask(calls.set_limit(scope, 5900))
+    task = bytes(600)  # it costs 1,000 bytes, so five fit, and leave 900 free
+    for _ in range(5):
+        assert "full" not in "".join(describe(summary_of(copy))).replace("nearly full", "")
+        copy.put(task, delay=delay)
+    with pytest.raises(QueueFullError):
+        copy.put(task, delay=delay)
+    _, _, row, *rest = describe(summary_of(copy))
+    assert row.endswith(f"  {trouble}")
+    totals = [line.partition(":")[0] for line in rest]
+    assert totals == ([f"All queues together are {total}"] if total else [])
+
+    copy.ask(calls.set_limit(scope, 6000))
+    assert "nearly full" in "".join(describe(summary_of(copy)))
+    copy.put(task, delay=delay)
+
+
+def test_a_queue_of_replies_is_not_full_with_the_others():
+    copy = QueueCopy()
+    copy.ask(calls.set_limit(None, 400))
+    copy.put(b"")
+    copy.put(b"", "replies", queue_expires=0)
+    assert (copy.figures().full, copy.figures("replies").full) == ("all queues", None)
+
+
 def test_many_full_queues_take_turns_in_a_bounded_log(caplog, clock, monkeypatch):
     monkeypatch.setattr(fullness, "_LINES_MAX", 2)
     copy = QueueCopy()
@@ -65,7 +102,7 @@ def test_status_warns_with_the_figures_of_release_0_7():
     copy.put(b"")
     copy.put(b"", delay=60)
     summary = summary_of(copy)
-    del summary["listed"][0]["delayed_bytes"]
+    del summary["listed"][0]["delayed_bytes"], summary["listed"][0]["full"]
     assert "800 B of 800 B  nearly full;" in "".join(describe(summary))
 
 

@@ -104,7 +104,9 @@ def test_a_purge_keeps_the_reports_while_the_queue_has_dead_letters(copy):
     copy.start("x", 1, takes_reports=True)
     copy.end("x", "dead")
     copy.lose("x")
-    assert (copy.ask(calls.purge("q")), copy.figures().waiting) == (0, 1)
+    assert copy.ask(calls.purge("q")) == 0
+    (report,) = copy.state.message_queues["q"].waiting.values()
+    assert report.is_report
     copy.ask(calls.purge("q", dead=True))
     assert (copy.ask(calls.purge("q")), copy.state.message_queues) == (1, {})
 

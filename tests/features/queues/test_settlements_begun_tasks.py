@@ -53,19 +53,37 @@ def test_an_interrupted_task_is_a_dead_letter_with_a_report_until_it_finishes(co
     finish = begin(copy)
     copy.restart()
     ENDS[end](copy)
-    figures = copy.figures()
-    assert (copy.dead(), figures.waiting + figures.held) == ([b"begun"], 2 + 1)
+    queue = copy.state.message_queues["q"]
+    assert (copy.dead(), queue.live_count) == ([b"begun"], 2 + 1)
     copy.ask(finish)
+    assert (copy.dead(), queue.live_count, queue.done) == ([], 2, 1)
+
+
+def test_the_reports_of_a_killed_worker_do_not_count_as_waiting_tasks():
+    copy = QueueCopy()
+    copy.start("x", 2, takes_reports=True)
+    numbers = [copy.put(b"task") for _ in range(5)]
+    for position in (0, 1):
+        begin(copy, position=position)
+    copy.lose("x")
+    assert (copy.figures().waiting, copy.figures().dead) == (3, 2)
+
+    assert copy.ask(calls.purge("q")) == 3
     figures = copy.figures()
-    assert (copy.dead(), figures.waiting + figures.held, figures.done) == ([], 2, 1)
+    assert (figures.waiting, figures.oldest_age, figures.dead) == (0, None, 2)
+
+    copy.ask(calls.revive("q", numbers[:1]))  # this withdraws one of the two reports
+    assert (copy.figures().waiting, copy.figures().dead) == (1, 1)
+    copy.start("y", 9, takes_reports=True)
+    assert [message.is_report for message in copy.consumer("y").held.values()] == [True, False]
 
 
 @pytest.mark.parametrize("end", ENDS)
 def test_a_finish_may_come_before_the_end_of_the_consumer(copy, end):
     copy.ask(begin(copy))
     ENDS[end](copy)
-    figures = copy.figures()
-    assert (copy.dead(), figures.waiting + figures.held, figures.done) == ([], 2, 1)
+    queue = copy.state.message_queues["q"]
+    assert (copy.dead(), queue.live_count, queue.done) == ([], 2, 1)
 
 
 def test_a_finish_spares_another_message_with_its_number(copy):

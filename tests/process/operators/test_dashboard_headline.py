@@ -86,18 +86,37 @@ def test_the_page_goes_on_after_any_answer_that_is_no_report(page, report):
 def test_the_headline_and_the_tab_name_each_trouble_and_link_to_its_card(page, report):
     failing = [job(name, failures=1) for name in "abc"]
     odd = job("<img src=x>\u202e" + "W" * 200, failures=1)
+    joined = "نیک\u200cبخت 👩\u200d💻"
+    unlisted = {"queues": queues()["queues"] | {"total": 51, "dead": 1}}
     unknown = {"servers": [report["servers"][0] | {"healthy": None}], "headline": "Not known"}
     paused = {"paused_since": 1, "headline": "Paused"}
     for changes, tone, title in (
         (jobs(job(is_overdue=True)), "warning", "✗ Job rates is overdue"),
         (jobs(job(outcome="interrupted")), "warning", "✗ Job rates was interrupted"),
-        (jobs(job(is_overdue=True), *failing[:2]), "bad", "✗ Jobs a and b are failing"),
+        (
+            jobs(job(is_overdue=True), *failing[:2]),
+            "bad",
+            "✗ Jobs a and b are failing. Job rates is overdue",
+        ),
+        (jobs(job(joined, failures=1)), "bad", f"✗ Job {joined} is failing"),
+        (jobs(job("ad\u200dmin", failures=1)), "bad", r"✗ Job ad\u{200d}min is failing"),
         (jobs(*failing), "bad", "✗ Jobs a, b and others are failing"),
         (jobs(odd), "bad", r"✗ Job <img src=x>\u{202e}" + "W" * 20 + "… is failing"),
         (queues(waiting=1, consumers=0), "bad", "✗ Queue mail has no consumer"),
         (queues(dead=1), "warning", "✗ Queue mail has dead letters"),
         (queues(size_bytes=80), "bad", "✗ All queues together are nearly full"),
         (queues(size_bytes_max=0), "bad", "✗ Queue mail is nearly full"),
+        (
+            queues(full="due", waiting=1, consumers=0, dead=1),
+            "bad",
+            "✗ Queue mail is full. Queue mail has no consumer. Queue mail has dead letters",
+        ),
+        (
+            {"queues": queues(full="all queues", dead=1)["queues"] | {"full": "due"}},
+            "bad",
+            "✗ All queues together are full. Queue mail has dead letters",
+        ),
+        (unlisted, "warning", "✗ Further queues have dead letters"),
         (paused, "warning", "✗ Paused"),
         (paused | jobs(*failing[:1]), "bad", "✗ Paused. Job a is failing"),
         (unknown, "unknown", "? Not known"),
@@ -123,6 +142,20 @@ def test_the_headline_and_the_tab_name_each_trouble_and_link_to_its_card(page, r
     expect(page.locator("#queues")).not_to_be_in_viewport()
     page.get_by_role("link", name="Queue mail").click()
     expect(page.locator("#queues .health")).to_be_in_viewport()
+
+
+def test_the_headline_keeps_the_focus_of_the_keyboard_while_it_changes(page, report):
+    headline, focused = page.locator("h1"), page.locator(":focus")
+    answer_with(page, report | queues(dead=1))
+    page.get_by_role("link", name="Queue mail").focus()
+    for changes, link_count, text in (
+        (jobs(job(failures=1)) | queues(full="due", dead=1), 3, "Queue mail has dead letters"),
+        (queues(full="due"), 1, "Queue mail is full"),
+        ({}, 0, report["headline"]),
+    ):
+        answer_with(page, report | changes)
+        expect(headline.get_by_role("link")).to_have_count(link_count)
+        expect(focused).to_have_text(text)
 
 
 def test_a_phone_cuts_off_no_text_and_keeps_the_notice_of_old_figures_in_view(page, report):

@@ -27,9 +27,11 @@ const lines = (text, remark) => [html("span", {}, text), small(remark)];
 const cell = (label, ...texts) => html("td", { "data-label": label }, ...lines(...texts));
 
 // Writes control characters and marks of direction as escapes, so that no text poses as another.
+// A zero-width joiner or non-joiner stays beside a visible character beyond ASCII: Persian words and emoji need it.
 function visible(text) {
   const escape = (char) => ({ "\n": "\\n", "\t": "\\t" })[char] ?? `\\u{${char.codePointAt(0).toString(16)}}`;
-  return text?.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
+  const hidden = /(?!\p{Join_Control})[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|(?<![^\p{ASCII}\p{C}\p{Z}])\p{Join_Control}(?![^\p{ASCII}\p{C}\p{Z}])/gu;
+  return text?.replace(hidden, escape);
 }
 
 function shortened(text, lengthMax) {
@@ -75,12 +77,21 @@ const toneOf = ({ healthy }) => (healthy == null ? "unknown" : healthy ? "good" 
 
 const TONES = ["offline", "bad", "warning", "unknown", "good"]; // the worst first
 
+// Gives the keyboard's focus back to the link with this text, or to the same card, or else to the headline.
+function focusHeadline({ textContent, hash }) {
+  const links = [...find("h1").children];
+  const link = links.find((link) => link.textContent === textContent) ?? links.find((link) => link.hash === hash);
+  (link ?? find("h1")).focus({ preventScroll: true });
+}
+
 // Each sentence has a `tone` and a `text`, and may link to a `card`.
 function showHeadline(sentences, detail) {
   const tone = TONES.find((candidate) => sentences.some(({ tone }) => tone === candidate));
   const part = ({ tone, text, card }) => (card ? html("a", { class: tone, href: `#${card}` }, text) : text);
   document.body.className = tone;
+  const focused = find("h1").contains(document.activeElement) && document.activeElement.cloneNode(true);
   show("h1", ...sentences.flatMap((sentence, at) => [at && ". ", part(sentence)]));
+  if (focused) focusHeadline(focused);
   show("#detail", detail);
   document.title = `${{ good: "✓", unknown: "?" }[tone] ?? "✗"} ${find("h1").textContent} – raft-http`;
 }
@@ -181,40 +192,41 @@ const cards = [];
 //   row(item, now, summary): returns the row of one item.
 //   totals(summary): returns how many items there are in all, and then texts for the heading.
 //   summaryOf(overview): returns the summary for a further card of a feature, which has another name.
-//   trouble(summary): returns the `tone` and `text` for the headline, if the card shows any trouble.
-function addCard({ name, title, layout, columns, row, totals, summaryOf, trouble }) {
+//   troubles(summary): returns a `tone` and a `text` for the headline, for each kind of trouble on the card.
+function addCard({ name, title, layout, columns, row, totals, summaryOf, troubles }) {
   const head = html("thead", {}, html("tr", {}, ...columns.map((column) => html("th", {}, column))));
   const parts = [html("h2", {}, `${title} `, html("small")), html("table", {}, head, html("tbody"))];
   find("#cards").append(html("section", { id: name, class: `card ${layout}`, hidden: "" }, ...parts));
-  cards.push({ name, row, totals, summaryOf, trouble });
+  cards.push({ name, row, totals, summaryOf, troubles });
 }
 
-// Returns the first of the `kinds` of trouble that any item has, with a text that names those items.
+// Returns a `tone` and a `text` for each of the `kinds` of trouble that any item has. The text names those items.
 // A kind has a `tone`, a test `applies(item)`, and the text's end for `one` item and for `many`.
-function findTrouble(noun, kinds, items) {
-  const kind = kinds.find(({ applies }) => items.some(applies));
-  if (!kind) return undefined;
-  const names = items.filter(kind.applies).map(({ name }) => shortened(visible(name), HEADLINE_NAME_LENGTH_MAX));
-  const subject = names.length > 2 ? `${names[0]}, ${names[1]} and others` : names.join(" and ");
-  return { tone: kind.tone, text: names.length > 1 ? `${noun}s ${subject} ${kind.many}` : `${noun} ${subject} ${kind.one}` };
+// `exists` says that the totals count such items, which the card may have no room for.
+function findTroubles(noun, kinds, items) {
+  return kinds.flatMap(({ tone, applies, exists, one, many }) => {
+    const names = items.filter(applies).map(({ name }) => shortened(visible(name), HEADLINE_NAME_LENGTH_MAX));
+    if (!names.length) return exists ? [{ tone, text: `Further ${noun.toLowerCase()}s ${many}` }] : [];
+    const subject = names.length > 2 ? `${names[0]}, ${names[1]} and others` : names.join(" and ");
+    return [{ tone, text: names.length > 1 ? `${noun}s ${subject} ${many}` : `${noun} ${subject} ${one}` }];
+  });
 }
 
 // Shows the rows of each card with its totals, or hides the card if it has no rows. Returns the troubles.
 function showCards(overview) {
-  const troubles = [];
-  for (const { name, row, totals, summaryOf, trouble } of cards) {
+  const found = [];
+  for (const { name, row, totals, summaryOf, troubles } of cards) {
     const summary = summaryOf?.(overview) ?? overview[name] ?? overview.features?.[name];
     const rows = summary?.listed.map((item) => row(item, overview.time, summary)) ?? [];
     const [total, ...texts] = summary ? totals(summary) : [];
     find(`#${name}`).hidden = !rows.length;
     show(`#${name} h2 small`, texts.join(", "), rows.length < total && `. The first ${rows.length} are shown`);
     show(`#${name} tbody`, ...rows);
-    const found = rows.length && trouble?.(summary);
-    if (found) troubles.push({ ...found, card: name });
+    if (rows.length && troubles) found.push(...troubles(summary).map((trouble) => ({ ...trouble, card: name })));
   }
   find("#stale").hidden = !(overview.stale_warning && find("#cards > :not([hidden])"));
   show("#stale", overview.stale_warning);
-  return troubles;
+  return found;
 }
 
 function showTimeline({ servers, leaders, time }) {

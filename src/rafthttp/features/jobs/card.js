@@ -1,6 +1,6 @@
-const JOB_TROUBLES = [
-  { tone: "bad", applies: (job) => job.failures, one: "is failing", many: "are failing" },
-  { tone: "warning", applies: (job) => job.is_overdue, one: "is overdue", many: "are overdue" },
+const jobTroubles = ({ failing, overdue }) => [
+  { tone: "bad", applies: (job) => job.failures, exists: failing, one: "is failing", many: "are failing" },
+  { tone: "warning", applies: (job) => job.is_overdue, exists: overdue, one: "is overdue", many: "are overdue" },
   { tone: "warning", applies: (job) => job.outcome === "interrupted", one: "was interrupted", many: "were interrupted" },
 ];
 
@@ -10,10 +10,10 @@ addCard({
   layout: "verdicts",
   columns: ["Job", "Outcome", "Runs on", "Last run", "Next run"],
   totals: ({ total, failing, overdue }) => [total, `${count(total)} declared`, `${count(failing)} failing`, `${count(overdue)} overdue`],
-  trouble: ({ listed }) => findTrouble("Job", JOB_TROUBLES, listed),
-  row(job, now) {
+  troubles: (summary) => findTroubles("Job", jobTroubles(summary), summary.listed),
+  row(job, now, summary) {
     const { outcome, failures, is_overdue, last_run, next_run } = job;
-    const tone = findTrouble("Job", JOB_TROUBLES, [job])?.tone ?? (outcome ? "good" : "unknown");
+    const tone = jobTroubles(summary).find(({ applies }) => applies(job))?.tone ?? (outcome ? "good" : "unknown");
     const words = [outcome ?? "no known run", is_overdue && "overdue", failures && `${counted(failures, "failure")} in a row`];
     const relative = (moment) => (moment > now ? `in ${duration(moment - now)}` : `${duration(now - moment)} ago`);
     const time = (label, moment) => (moment == null ? cell(label, NONE) : cell(label, relative(moment), utc(moment)));

@@ -1,5 +1,13 @@
+const QUEUE_FULL = {
+  due: "full",
+  delayed: "full of delayed messages",
+  dead: "full of dead letters",
+  "all queues": "full by the limit of all queues",
+};
+
 // Due messages, delayed ones and kept dead letters may each take `size_bytes_max`.
-function queueFullness({ size_bytes, delayed_bytes = 0, kept_bytes = 0, size_bytes_max }) {
+function queueFullness({ full, size_bytes, delayed_bytes = 0, kept_bytes = 0, size_bytes_max }) {
+  if (full) return QUEUE_FULL[full];
   if (kept_bytes >= 0.8 * size_bytes_max) return "nearly full of dead letters";
   if (size_bytes - delayed_bytes >= 0.8 * size_bytes_max) return "nearly full";
   return delayed_bytes >= 0.8 * size_bytes_max && "nearly full of delayed messages";
@@ -14,9 +22,16 @@ function queueSize({ size_bytes, delayed_bytes, size_bytes_max, revoked_bytes, r
 const lacksConsumer = ({ waiting, consumers }, { is_deploying }) => waiting && !consumers && !is_deploying;
 
 const queueTroubles = (summary) => [
-  { tone: "bad", applies: queueFullness, one: "is nearly full", many: "are nearly full" },
-  { tone: "bad", applies: (queue) => lacksConsumer(queue, summary), one: "has no consumer", many: "have no consumer" },
-  { tone: "warning", applies: (queue) => queue.dead, one: "has dead letters", many: "have dead letters" },
+  { tone: "bad", applies: (queue) => queue.full, one: "is full", many: "are full" },
+  { tone: "bad", applies: (queue) => !queue.full && queueFullness(queue), one: "is nearly full", many: "are nearly full" },
+  {
+    tone: "bad",
+    applies: (queue) => lacksConsumer(queue, summary),
+    exists: summary.unserved && !summary.is_deploying,
+    one: "has no consumer",
+    many: "have no consumer",
+  },
+  { tone: "warning", applies: (queue) => queue.dead, exists: summary.dead, one: "has dead letters", many: "have dead letters" },
 ];
 
 addCard({
@@ -30,9 +45,11 @@ addCard({
     counted(dead, "dead letter"),
     [queueSize(usage).join(" "), queueFullness(usage)].filter(Boolean).join(", "),
   ],
-  trouble(summary) {
-    if (queueFullness(summary)) return { tone: "bad", text: "All queues together are nearly full" };
-    return findTrouble("Queue", queueTroubles(summary), summary.listed);
+  troubles(summary) {
+    const total = { tone: "bad", text: `All queues together are ${summary.full ? "full" : "nearly full"}` };
+    const withOwnFullness = (queue) => (summary.full && queue.full === "all queues" ? { ...queue, full: null } : queue);
+    const found = findTroubles("Queue", queueTroubles(summary), summary.listed.map(withOwnFullness));
+    return queueFullness(summary) ? [total, ...found] : found;
   },
   row(queue, _now, summary) {
     const { name, waiting, delayed, held, dead, consumers, oldest_age, done, failures, expired, ...usage } = queue;
@@ -40,7 +57,7 @@ addCard({
     const outcomes = [`${count(done)} done`, failures && counted(failures, "failure"), expired && `${count(expired)} expired`];
     return html(
       "tr",
-      { class: findTrouble("Queue", queueTroubles(summary), [queue])?.tone ?? "good" },
+      { class: queueTroubles(summary).find(({ applies }) => applies(queue))?.tone ?? "good" },
       html("th", { scope: "row" }, ...lines(visible(name))),
       html("td", { class: "health" }, ...lines(trouble.join(", ") || (waiting || held ? "busy" : "idle"), outcomes.filter(Boolean).join(", "))),
       cell("Consumers", count(consumers), held && `${count(held)} held`),

@@ -7,7 +7,14 @@ from rafthttp.features.queues.allowances import Usage, are_letters_nearly_full
 from rafthttp.features.text import duration_text, size_text, table
 
 _COUNTS: Final = ("waiting", "delayed", "held", "consumers", "done", "failures", "dead")
-_FULL_OF_LETTERS: Final = "nearly full of dead letters"
+_FULL_OF_LETTERS: Final = "full of dead letters"
+_FULL: Final = {
+    "due": "full",
+    "delayed": "full of delayed messages",
+    "dead": _FULL_OF_LETTERS,
+    "all queues": "full by the limit of all queues",
+}
+"""The words for each `Fullness`."""
 
 
 def describe(queues: dict[str, Any]) -> Iterator[str]:
@@ -21,7 +28,7 @@ def describe(queues: dict[str, Any]) -> Iterator[str]:
         )
     if warning := _describe_fullness(queues):
         size = _format_size(queues)
-        if warning == _FULL_OF_LETTERS:
+        if warning.endswith(_FULL_OF_LETTERS):
             size = f"{size_text(queues['kept_bytes'])} of {size_text(queues['size_bytes_max'])}"
         yield f"All queues together are {warning}: {size}."
 
@@ -40,7 +47,7 @@ def _format_row(figures: dict[str, Any], *, is_deploying: bool) -> list[object]:
         troubles.append(warning)
     if figures["waiting"] and not figures["consumers"] and not is_deploying:
         troubles.append("no consumer")
-    if figures["dead"] and warning != _FULL_OF_LETTERS:
+    if figures["dead"] and not warning.endswith(_FULL_OF_LETTERS):
         troubles.append("dead letters")
     trouble_text = "; ".join(troubles) if troubles else None
     age = None if figures["oldest_age"] is None else duration_text(figures["oldest_age"])
@@ -52,13 +59,15 @@ def _read_usage(figures: dict[str, Any]) -> Usage:
     return Usage(figures["size_bytes"], figures.get("delayed_bytes", 0), figures["size_bytes_max"])
 
 
-def _describe_fullness(figures: dict[str, Any]) -> str | None:
+def _describe_fullness(figures: dict[str, Any]) -> str:
+    if full := figures.get("full"):
+        return _FULL[full]
     usage = _read_usage(figures)
     if are_letters_nearly_full(figures.get("kept_bytes", 0), usage.limit):
-        return _FULL_OF_LETTERS
+        return f"nearly {_FULL_OF_LETTERS}"
     if usage.is_nearly_full(is_delayed=False):
         return "nearly full"
-    return "nearly full of delayed messages" if usage.is_nearly_full(is_delayed=True) else None
+    return "nearly full of delayed messages" if usage.is_nearly_full(is_delayed=True) else ""
 
 
 def _format_size(figures: dict[str, Any]) -> str:

@@ -1,6 +1,7 @@
 """The options of `rafthttp member` without a module."""
 
 import io
+import shlex
 
 import pytest
 from hypothesis import given, settings
@@ -9,6 +10,8 @@ from hypothesis import strategies as st
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.cli.table import parser_of
+from rafthttp.node.standalone_dir import remember_data_dir
+from rafthttp.raft.errors import ConfigError
 
 
 @pytest.mark.parametrize(
@@ -46,6 +49,39 @@ def test_a_state_directory_that_cannot_be_used_is_named_with_the_variables(monke
     text = complete_options(parser_of("member").read([*arguments, "--data-dir", str(tmp_path)]))
     assert "No program can use this URL yet" in text
     assert "RAFTHTTP_SECRET_FILE" in text
+
+
+def start(listen, data_dir=None):
+    """Take the steps of a member's start that concern its data directory, and return that."""
+    flags = [] if data_dir is None else ["--data-dir", str(data_dir)]
+    options = parser_of("member").read(["--listen", listen, *flags])
+    complete_options(options)
+    options.data_dir.mkdir(exist_ok=True)
+    (options.data_dir / "raft.db").touch()
+    remember_data_dir(listen, options.data_dir)
+    return options.data_dir
+
+
+def test_a_member_that_has_lost_its_data_directory_is_refused(tmp_path):
+    default = start("127.0.0.1:8100")
+    named = start("127.0.0.1:8100", tmp_path / "my data")
+    with pytest.raises(ConfigError) as refusal:
+        start("127.0.0.1:8100")
+    advice = [shlex.split(line) for line in str(refusal.value).split("`")[1::2]]
+    assert advice == [[f"RAFTHTTP_DATA_DIR={named}"], [f"RAFTHTTP_DATA_DIR={default}"]]
+    start("127.0.0.1:8100", default)
+    assert start("127.0.0.1:8100") == default
+
+
+def test_a_member_begins_empty_once_its_earlier_data_are_gone(tmp_path):
+    start("127.0.0.1:8100", tmp_path / "data").rename(tmp_path / "old")
+    assert start("127.0.0.1:8100").name == "member-8100"
+
+
+def test_the_data_directory_of_another_member_stops_none(tmp_path):
+    start("127.0.0.2:8100", tmp_path / "data")
+    assert start("127.0.0.1:8100").name == "member-8100"
+    assert start("127.0.0.2:8101").name == "member-8101"
 
 
 def test_a_directory_is_announced_in_a_code_page_that_lacks_its_letters(monkeypatch):

@@ -85,6 +85,7 @@ GUNICORN = "gunicorn -b 127.0.0.1:8000"
 SUPERVISED = "rafthttp member shop:node -- uvicorn shop:app"
 CRON = "python cron.py shop:node"
 NAMED = re.compile(r"keeps this node's data in (\S+)\. ")
+ADVISED = re.compile(r"`RAFTHTTP_DATA_DIR=(.*?)`")
 
 
 @pytest.fixture
@@ -163,7 +164,7 @@ def test_each_node_has_its_own_data(terminal):
     shutil.copy(terminal.directory / "made.py", terminal.directory / "twin.py")
     for target in ("shop:node", "shop:other", "made:node"):
         assert first_line(terminal, f"python cron.py {target}") == "1"
-    own = run(terminal, "python cron.py twin:node", 1).split()[-1]
+    own = ADVISED.findall(run(terminal, "python cron.py twin:node", 1))[-1]
     assert first_line(terminal, f"RAFTHTTP_DATA_DIR={own} python cron.py twin:node") == "1"
     for target in ("shop:other", "made:node", "twin:node"):
         assert first_line(terminal, f"python cron.py {target}") == "2"
@@ -184,6 +185,13 @@ def test_a_renamed_node_in_the_next_release_is_refused(terminal, tmp_path):
     terminal.directory = tmp_path / "releases/2"
     (terminal.directory / "shop.py").write_text("from state import *\nraft = Node(Count)")
     assert f"{old} has data" in run(terminal, "python cron.py shop:raft", 1)
+
+
+def test_a_renamed_module_is_refused_until_it_names_its_data(terminal):
+    assert first_line(terminal, CRON) == "1"
+    (terminal.directory / "shop.py").rename(terminal.directory / "store.py")
+    old, _ = ADVISED.findall(run(terminal, "python cron.py store:node", 1))
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={old} python cron.py store:node") == "2"
 
 
 def test_programs_without_a_file_stay_in_memory(terminal):
@@ -277,8 +285,14 @@ def test_a_start_that_lacks_the_directory_of_the_last_one_is_refused(terminal):
         refusal = run(terminal, command, 1)
         assert f"last ran from {terminal.directory}/data," in refusal
     assert run(terminal, named) == "2\n"
-    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={refusal.split()[-1]} {CRON}") == "1"
+    assert first_line(terminal, f"RAFTHTTP_DATA_DIR={ADVISED.findall(refusal)[-1]} {CRON}") == "1"
     assert first_line(terminal, CRON) == "2"
+
+
+def test_a_member_without_an_application_that_lacks_its_last_directory_is_refused(terminal):
+    member = "rafthttp member --listen 127.0.0.1:8100"
+    run(terminal, f"RAFTHTTP_DATA_DIR=data {member} --chdir .. -- true")
+    assert f"last ran from {terminal.directory}/data," in run(terminal, f"{member} -- true", 1)
 
 
 def test_a_script_is_pointed_to_a_client_if_the_server_has_its_directory(terminal):

@@ -7,6 +7,7 @@ import pytest
 from harness.server_simulator.fleet import STEPS, Fleet, Ledger, simulate_fleet
 from harness.server_simulator.runs import simulated
 from rafthttp import AutopilotConfig
+from rafthttp.member import vote_passing
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
@@ -24,14 +25,18 @@ def test_the_cluster_keeps_its_voters_and_its_writes_through_random_steps(seed):
 
 
 def run_with_four_members(scenario):
-    """Run a scenario once three of four members vote."""
+    run_with_members(4, scenario)
+
+
+def run_with_members(count, scenario):
+    """Run a scenario once three of the members vote."""
     rng = random.Random(0)
 
     async def run(fleet):
         await scenario(fleet, await fleet.settle())
 
     with simulated(rng, scenario.__name__) as loop:
-        loop.run(run(Fleet(loop, rng, count=4, target=3)))
+        loop.run(run(Fleet(loop, rng, count, target=3)))
 
 
 @pytest.mark.wide
@@ -111,5 +116,53 @@ def test_a_member_that_has_left_and_joined_again_can_get_a_vote():
         fleet.kill(dead)
         await fleet.expect_replacement([dead])
         assert returning in fleet.voters
+
+    run_with_four_members(scenario)
+
+
+# -- clean stops
+
+
+def a_voter(fleet, leader, *, leads):
+    return leader if leads else next(host for host in fleet.voters if host is not leader)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.parametrize("count", [4, 5])
+def test_a_vote_passes_only_to_a_nonvoter_that_does_not_stop_too(count, leads):
+    async def scenario(fleet, leader):
+        voters = set(fleet.voters)
+        voter = a_voter(fleet, leader, leads=leads)
+        nonvoter, *staying = fleet.nonvoters
+        await fleet.stop_together([voter, nonvoter])
+        assert set(fleet.voters) == (voters - {voter} | set(staying) if staying else voters)
+        await fleet.expect_service()
+
+    run_with_members(count, scenario)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("leads", [False, True])
+def test_two_voters_that_stop_together_both_pass_their_votes_on(leads):
+    async def scenario(fleet, leader):
+        followers = [host for host in fleet.voters if host is not leader]
+        await fleet.stop_together([followers[0], leader] if leads else followers)
+        fleet.expect_running_voters()
+        await fleet.expect_service()
+
+    run_with_members(5, scenario)
+
+
+@pytest.mark.wide
+def test_a_voter_does_not_wait_for_a_leader_that_lacks_the_operation(monkeypatch):
+    """The leader answers as one of 0.13 does."""
+    monkeypatch.setattr(vote_passing, "STOPPING", "unknown")
+
+    async def scenario(fleet, leader):
+        voters = fleet.voters
+        seconds = await fleet.stop_together([a_voter(fleet, leader, leads=False)])
+        assert seconds < vote_passing.PASS_VOTE_SECONDS / 2  # in virtual time
+        assert fleet.voters == voters
 
     run_with_four_members(scenario)

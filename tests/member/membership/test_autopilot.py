@@ -579,3 +579,79 @@ async def test_no_change_begins_before_the_last_one_is_committed() -> None:
         await until(lambda: raft.removed, "it is removed")
     finally:
         await tasks.close()
+
+
+# -- members that stop, against the same model
+
+
+class MovingVotes(ModelRaft):
+    """All five servers are healthy, and n1 to n3 vote.
+
+    Attributes:
+        history: the numbers of the voters after each change, such as `124`.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.history: list[str] = []
+        for name in ("n4", "n5"):
+            self._set(name, Suffrage.NONVOTER)
+        self.history.clear()
+
+    def _set(self, name: str, suffrage: Suffrage) -> None:
+        server = Server(ServerID(name), ServerAddress(f"{name}:1"), suffrage)
+        members = self.latest.configuration.with_server(server)
+        self.latest = LatestConfiguration(members, 7)
+        self.history.append("".join(sorted(voter.id[1] for voter in members.voters)))
+
+    def peer_progress(self, _server_id: ServerID) -> PeerProgress:
+        return PeerProgress(7, asyncio.get_running_loop().time())
+
+    async def wait_caught_up(self, _server_id: ServerID, **_: float) -> None:
+        pass
+
+    async def add_voter(self, server_id: ServerID, *_: object, **__: float) -> None:
+        self._set(server_id, Suffrage.VOTER)
+
+    async def demote_voter(self, server_id: ServerID, *_: object, **__: float) -> None:
+        self._set(server_id, Suffrage.NONVOTER)
+
+
+async def check_with_stopping(raft: MovingVotes, stopping: str) -> None:
+    tasks = BackgroundTasks(raft.id)
+    autopilot = Autopilot(raft, AutopilotConfig(voters=3), 10.0)
+    autopilot.start(tasks, find_stopping=stopping.split)
+    await tasks.close()  # only the check below runs
+    await autopilot.check_now()
+
+
+@pytest.mark.parametrize(
+    ("stopping", "history"),
+    [
+        ("n4", []),
+        ("n3", ["1234", "124"]),
+        ("n3 n4", ["1235", "125"]),
+        ("n3 n4 n5", []),  # no member stays that could take the vote
+        ("n2 n3", ["1234", "134", "1345", "145"]),
+        ("n1 n2 n3 n4 n5", []),
+    ],
+)
+async def test_the_vote_of_a_member_that_stops_moves_at_once_to_one_that_stays(
+    stopping: str, history: list[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    raft = MovingVotes()
+    await check_with_stopping(raft, stopping)
+    assert raft.history == history
+    assert "has not been healthy" not in caplog.text
+
+
+async def test_a_change_that_times_out_is_logged_with_that_reason(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    class TimingOut(MovingVotes):
+        async def demote_voter(self, *_: object, **__: float) -> None:
+            raise TimeoutError
+
+    caplog.set_level("INFO", "rafthttp.node.autopilot")
+    await check_with_stopping(TimingOut(), "n3")
+    assert "could not demote n3, and will try again: timed out" in caplog.text

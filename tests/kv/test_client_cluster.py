@@ -99,8 +99,9 @@ async def test_an_old_node_without_a_leader_holds_the_client_for_a_while(last_co
         {"given": {}, "found": OTHER},
         {"given": {"cluster_id": "other"}, "found": {}},
         {"given": OTHER, "found": {"cluster_id": "own", "leader": {"id": "n1"}}},
+        {"given": OTHER | {"rivals": ["own"]}, "found": {}},
     ],
-    ids=["only remembered", "without a leader", "the own one answers"],
+    ids=["only remembered", "without a leader", "the own one answers", "it has displaced it"],
 )
 async def test_another_cluster_is_not_followed(statuses):
     assert await knowing_own(statuses).follow(["given"], ["given", "found"]) is None

@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 import socket
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 
 import httpx
 import pytest
@@ -13,6 +13,7 @@ from harness.servers.in_process import served
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import (
+    AsyncClient,
     Config,
     ConfigError,
     Configuration,
@@ -20,10 +21,12 @@ from rafthttp import (
     Server,
     ShutdownError,
     StateMachine,
+    TimedOutError,
     command,
     recover_cluster,
 )
 from rafthttp.http import Administrator, dial_tcp
+from rafthttp.member.member_setup import MemberSetup
 from rafthttp.member.membership import discovery, meetings, member
 from rafthttp.member.standalone import StandaloneSetup
 from rafthttp.node.run_mode import RunMode
@@ -138,6 +141,27 @@ class Hosts:
                 assert (await http.get(probe)).status_code == 503
         return str(refused.value)
 
+    async def conflict(self, host):
+        """Wait until the status of a host's cluster names a second one, and return those words."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while True:
+                overview = await self.nodes[host].overview()
+                for server in overview.servers:
+                    if "two clusters" in (server.reason or ""):
+                        assert not overview.healthy
+                        return server.reason
+                await asyncio.sleep(0.05)
+
+    async def withholds_vote(self, host):
+        """Wait until a member withholds its vote, and check that it says so and gets no leader."""
+        parts = self.nodes[host].process.running
+        await until(lambda: parts.meetings.why_no_vote, f"host {host} withholds its vote")
+        with pytest.raises(TimedOutError, match="has replaced this one") as refused:
+            await parts.requests.read_index(1.5)  # as long as two elections
+        assert refused.value.outcome.name == "DEFINITE"
+        obstacle = await parts.obstacle(must_be_ready=True)
+        assert f"unchanged in {self.directories[host]}." in obstacle.text
+
     def move_aside(self, host):
         self.directories[host].rename(self.directories[host].with_suffix(".old"))
 
@@ -224,9 +248,94 @@ async def test_a_member_of_the_command_without_a_list_adds_nobody(tmp_path):
         listener = socket.create_server(("127.0.0.1", int(hosts.addresses[0].split(":")[1])))
         with alone.process.running_as(RunMode(setup=StandaloneSetup(is_command=True))):
             async with served(alone.mount(Starlette()), listener):
+                await until(lambda: alone.leader)
                 stranger = await hosts.start(1, [0, 1])
                 await until(lambda: "started without a list" in (stranger.join_error or ""))
                 assert len(alone.raft.get_configuration().configuration.servers) == 1
+
+
+@pytest.mark.wide
+async def test_a_member_of_the_command_that_lost_its_disk_and_its_list_joins_again(
+    tmp_path, monkeypatch
+):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(2)
+        hosts.move_aside(2)
+        monkeypatch.setattr(member, "EMPTY_SECONDS", TIMEOUT_SECONDS)  # the leader dials before
+        empty = hosts.node(2, ())
+        listener = socket.create_server(("127.0.0.1", int(hosts.addresses[2].split(":")[1])))
+        with empty.process.running_as(RunMode(setup=MemberSetup(is_command=True))):
+            async with served(empty.mount(Starlette()), listener):
+                await empty.call(Shop.place, "cups")
+                assert await hosts.orders(0) == ["tea", "cups"]
+
+
+async def test_a_member_of_the_command_waits_only_once_and_needs_no_way_to_itself(tmp_path):
+    for is_new in (True, False):
+        node = Node(Shop, address="127.0.0.1:1", data_dir=tmp_path)
+        with node.process.running_as(RunMode(setup=MemberSetup(is_command=True))):
+            async with node:
+                assert node.joining is is_new
+                await node.call(Shop.place, "tea")
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("listed", [ALL, (1, 2)], ids=["listed", "not listed"])
+async def test_empty_members_form_a_cluster_although_a_wiped_one_had_called_them(tmp_path, listed):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(1, 2)
+        for host in (1, 2):
+            hosts.move_aside(host)
+            node = await hosts.start(host, listed)
+            await until(lambda node=node: node.raft.refused_members, "host 0 has called it")
+        await hosts.stop(0)
+        hosts.move_aside(0)
+        await hosts.start(0)
+        await hosts.are_one_cluster(*listed)
+
+
+@pytest.mark.wide
+async def test_a_declared_single_member_serves_on_beside_the_hosts_of_its_old_cluster(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="old")
+        await hosts.stop(*ALL)
+        hosts.move_aside(0)
+        await hosts.form(0, order="tea")
+        await hosts.start(1)
+        assert "That one has no leader" in await hosts.conflict(0)
+        await hosts.start(2)
+        await until(lambda: "Both have a leader" in hosts.nodes[0].handler.conflict.text)
+        assert await hosts.orders(0) == ["tea"]
+
+
+@pytest.mark.wide
+async def test_a_client_stays_with_a_displaced_member_until_that_joins_empty(
+    tmp_path, monkeypatch, caplog
+):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(0, order="tea")
+        await hosts.start(1, ())
+        await hosts.nodes[1].call(Shop.place, "cups")
+        monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(hosts.secret_file))
+        async with AsyncClient([hosts.addresses[1], hosts.addresses[0]], timeout=2) as client:
+            await client.cache.set("key", b"stored")
+            await hosts.stop(1)
+            await hosts.start(1, [0, 1])
+            await hosts.refusal(1)
+            await hosts.stop(1)  # so only the founder can tell the client what has happened
+            with pytest.raises(TimedOutError):
+                await client.cache.get("key")
+            await until(lambda: "whose data the other one lacks" in caplog.text)
+
+            hosts.move_aside(1)
+            await hosts.start(1, [0, 1])
+            await hosts.are_one_cluster(0, 1)
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                while "changes to the cluster" not in caplog.text:
+                    with suppress(TimedOutError):
+                        await client.cache.get("key")
 
 
 @pytest.mark.wide
@@ -350,18 +459,16 @@ async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tm
 
 
 @pytest.mark.wide
-async def test_of_two_clusters_that_list_each_other_one_stops(tmp_path):
+async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(0, 1, order="tea")
         await hosts.form(2, 3, order="cups")
         for host in range(4):
             await hosts.stop(host)
             await hosts.start(host, range(4))
-        await until(lambda: sum(map(hosts.has_stopped, range(4))) == 2, "one cluster stops")
-        losers, winner, order = ((0, 1), 2, "cups") if hosts.has_stopped(0) else ((2, 3), 0, "tea")
-        for loser in losers:
-            await hosts.refusal(loser)
-        assert await hosts.orders(winner) == [order]
+        for host, order in ((0, "tea"), (2, "cups")):
+            await hosts.conflict(host)
+            assert await hosts.orders(host) == [order]
 
 
 async def test_a_directory_keeps_an_id_only_once_it_has_a_cluster(tmp_path):
@@ -390,16 +497,22 @@ async def test_a_new_node_with_an_address_and_a_directory_needs_a_list(tmp_path)
 
 
 @pytest.mark.wide
-async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writes(tmp_path):
+async def test_a_recovery_beside_the_majority_leaves_two_clusters_and_loses_no_write(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
         await hosts.stop(0)
         await hosts.nodes[1].call(Shop.place, "cups")
         await hosts.recover(0)
         recovered = await hosts.start(0)
-        for host in (1, 2):
-            assert "has replaced this one" in await hosts.refusal(host)
         await recovered.call(Shop.place, "after the recovery")
+        for host in (1, 2):  # each start needs the vote of the member that has just started
+            assert await hosts.orders(host) == ["tea", "cups"]
+            await hosts.stop(host)
+            await hosts.start(host)
+        assert await hosts.orders(2) == ["tea", "cups"]
+        for host in (0, 1):
+            await hosts.conflict(host)
+        await until(lambda: "one was recovered" in recovered.handler.conflict.text)
         assert await hosts.orders(0) == ["tea", "after the recovery"]
 
         await hosts.stop(*ALL)  # the steps of the message
@@ -411,22 +524,51 @@ async def test_a_mistaken_recovery_stops_the_majority_and_loses_none_of_its_writ
 
 
 @pytest.mark.wide
-async def test_two_recovered_members_both_go_on_but_only_the_later_one_is_ready(tmp_path):
+async def test_of_two_recovered_members_the_one_that_served_first_stays(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(0, 1, order="tea")
         await hosts.stop(0, 1)
         for host in (0, 1):
             await hosts.recover(host)
             await hosts.start(host, [0, 1])
-        earlier, later = (hosts.nodes[host].process.running for host in (0, 1))
-        await until(lambda: earlier.handler.conflict.text and later.handler.conflict.text)
-        assert await hosts.orders(0) == await hosts.orders(1) == ["tea"]
-        assert "two clusters" in (await earlier.obstacle(must_be_ready=True)).text
-        assert await later.obstacle(must_be_ready=True) is None
+        await hosts.refusal(1)
+        assert await hosts.orders(0) == ["tea"]
 
 
 @pytest.mark.wide
-async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(tmp_path):
+async def test_old_members_elect_no_leader_until_the_recovered_one_is_gone(tmp_path, monkeypatch):
+    monkeypatch.setattr(meetings, "GONE_SECONDS", 3600)
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(*ALL)
+        await hosts.recover(0)
+        for host in ALL:
+            await hosts.start(host)
+        await hosts.withholds_vote(1)
+        await hosts.stop(0)  # as for a restart
+        await hosts.withholds_vote(2)
+        monkeypatch.setattr(meetings, "GONE_SECONDS", 0)
+        assert await hosts.orders(1) == ["tea"]
+
+
+@pytest.mark.wide
+async def test_the_check_of_a_backup_at_a_members_address_keeps_no_member_out(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        backup = await hosts.back_up(0)
+        await hosts.stop(*ALL)
+        hosts.move_aside(0)
+        hosts.restore(0, backup)
+        await hosts.start(0, ())
+        for host in (1, 2):
+            await hosts.start(host)
+        await hosts.nodes[1].call(Shop.place, "cups")
+        assert "restored without a list" in await hosts.conflict(1)
+        assert await hosts.orders(0) == ["tea"]
+
+
+@pytest.mark.wide
+async def test_an_old_member_withholds_its_vote_for_one_that_has_joined_the_recovered_one(tmp_path):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
         await hosts.stop(*ALL)
@@ -439,13 +581,15 @@ async def test_old_members_stop_for_a_member_that_has_joined_the_recovered_one(t
         await hosts.stop(0, 1)
         await hosts.start(1, [0, 1])
         await hosts.start(2)
-        assert "has replaced this one" in await hosts.refusal(2)
+        await hosts.withholds_vote(2)
         assert not hosts.has_stopped(1)
 
 
 @pytest.mark.wide
 @pytest.mark.parametrize("listed", [[0], ALL], ids=["alone", "waits for them"])
-async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path, listed):
+async def test_old_members_elect_no_leader_after_a_restore_at_one_of_their_addresses(
+    tmp_path, listed
+):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(*ALL, order="tea")
         backup = await hosts.back_up(0)
@@ -456,7 +600,7 @@ async def test_old_members_stop_for_a_restore_at_one_of_their_addresses(tmp_path
         for host in (1, 2):
             await hosts.start(host)
         for host in (1, 2):
-            assert "has replaced this one" in await hosts.refusal(host)
+            await hosts.withholds_vote(host)
         if listed == ALL:
             for host in (1, 2):
                 await hosts.stop(host)

@@ -102,17 +102,21 @@ def test_two_restored_servers_wait_until_one_is_emptied(
     assert cluster.http.get(f"{first.url}/kv/k").content == b"saved"
 
 
-def test_servers_that_were_each_recovered_alone_report_the_conflict(
+def test_of_two_servers_that_were_each_recovered_alone_the_first_serves_on(
     cluster: ServeCluster, tmp_path: Path
 ) -> None:
     for node in cluster.nodes:
         node.kill()
-    left, peers = cluster.nodes[:2], tmp_path / "peers.json"
-    for node in left:
+    first, second, _ = cluster.nodes
+    peers = tmp_path / "peers.json"
+    for node in (first, second):
         peers.write_text(json.dumps([{"id": node.id, "address": node.address}]))
         assert cli.run(["recover", f"--data-dir={node.data_dir}", f"--servers={peers}"]) == 0
-        cluster.start(node)
-    wait_until(lambda: all((cluster.status(node) or {}).get("conflict") for node in left))
+    cluster.start(first)
+    wait_until(lambda: (cluster.status(first) or {}).get("leader"))
+    cluster.start(second)
+    wait_until(lambda: "has data, too. Only one may serve" in second.output())
+    assert (cluster.status(first) or {})["state"] == "leader"
 
 
 def peak_mb(pid: int) -> int:

@@ -11,8 +11,10 @@ from harness.server_simulator.wrong_settings import (
     simulate_wrong_settings,
 )
 from harness.server_simulator.wrong_settings.plan import Plan, Step
+from rafthttp.client import cluster_search
 from rafthttp.member import assembly
 from rafthttp.member.membership import meetings, ranking, unused_stores
+from rafthttp.raft.raft import withhold_vote
 
 pytestmark = pytest.mark.slow
 
@@ -79,8 +81,15 @@ def rank_by_id(summary):
     return summary.cluster_id
 
 
+def never_withhold(raft, withholds):
+    withhold_vote(raft, withholds=False)
+
+
 PLANTED_BUGS = {
-    "met": (meetings, "why_outranked", lambda *_: None),
+    "met": (meetings, "why_give_way", lambda *_: None),
+    "replaced": (meetings, "withhold_vote", never_withhold),
+    "stays": (ranking.ClusterSummary, "replaces", lambda *_: True),
+    "client": (cluster_search, "find_rivals", lambda *_: set()),
     "wins": (ranking.ClusterSummary, "rank", property(rank_by_id)),
     "kept": (unused_stores, "_is_of_user", lambda _: False),
     "joined": (unused_stores, "_is_of_user", lambda _: True),

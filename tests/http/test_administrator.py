@@ -72,6 +72,16 @@ async def test_an_error_shows_whether_it_states_the_pause(
     assert isinstance(caught.value, PauseStateError) is states_pause
 
 
+@pytest.mark.parametrize("method", [Administrator.pause_release, Administrator.drain_release])
+async def test_a_member_that_is_not_ready_for_a_pause_in_time_is_a_refusal_with_its_cause(method):
+    progress = b'[0, "the cluster is not paused, because n2 has restarted"]'
+    asking = administrator(ClientResponse(202, Headers(()), progress))
+    with pytest.raises(MembershipError, match=r"n2 has restarted\. Commands go on") as caught:
+        await method(asking, MEMBER, 0.001)
+    assert isinstance(caught.value, PauseStateError)
+    assert caught.value.status == 503
+
+
 async def test_a_url_whose_option_ssl_would_encrypt_nothing_is_refused():
     async def dial(*_):
         pytest.fail("it has connected in plain text")

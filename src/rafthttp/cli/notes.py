@@ -37,9 +37,11 @@ you can deploy a higher `version`. The activation of the new release ends the
 pause, and so does `rafthttp release resume`. In the key-value service, a
 pause refuses writes, and reads that meet a key whose time has passed.
 
-The command returns once each member has a snapshot with the last command. You
-can repeat it safely, which completes missing snapshots. A member that was
-away, or is new, takes its snapshot by itself.
+The command first waits until each member has caught up, and until the state of
+a restarted member has been compared. Commands and tasks go on meanwhile. It
+returns once each member has a snapshot with the last command. You can repeat
+it safely, which completes missing snapshots. A member that was away, or is
+new, takes its snapshot by itself.
 
 With `--drain`, no task or job begins from now until the pause ends. The pause
 begins once the running ones have ended, or after `--drain-timeout`. A line on
@@ -51,9 +53,9 @@ The exit code says what to do next:
 
 - 0: The cluster is paused, and drained if you asked for that. Deploy now.
 - 1 or 3: This command has not paused the cluster, and has left no drain. A
-  member is silent, or withholds a copy that differs. Or an earlier deployment
-  is unfinished, and its activation would end the pause at once. Or the
-  cluster has no leader, or no `StateMachine`.
+  member is silent, was not ready in time, or withholds a copy that differs.
+  Or an earlier deployment is unfinished, and its activation would end the
+  pause at once. Or the cluster has no leader, or no `StateMachine`.
 - 4 or 130: The cluster may be paused or draining. The text names the members
   without a snapshot. Do not deploy yet. Repeat the command, which goes on
   with the same drain, or resume.

@@ -1,11 +1,14 @@
 """Clients keep working under random loads, and the plans, links and oracle that show it."""
 
 import asyncio
+import os
+import sys
 from dataclasses import replace
 
 import pytest
 
 from harness.invariants import InvariantError
+from harness.processes.program import Program
 from harness.server_simulator.loop import virtual_loop
 from harness.server_simulator.random_loads import simulate_random_loads
 from harness.server_simulator.random_loads.oracle import (
@@ -138,6 +141,30 @@ def test_a_light_load_reaches_the_best_rate(plan):
 
 def test_a_seed_always_draws_the_same_plan():
     assert draw_plan(7) == PLANS[7] != PLANS[8]
+
+
+@pytest.mark.wide
+def test_a_seed_gives_the_same_history_with_any_hash_seed_process_id_and_host():
+    def simulate(hash_seed, process_id, host):
+        program = f"""if True:
+            from unittest import mock
+            from harness.server_simulator.random_loads import Plan, simulate_random_loads
+            plan = Plan(2, 2, ("command", "get"), 1 << 16, 1 << 16, client_link=1 << 17)
+            with mock.patch("os.getpid", lambda: {process_id}):
+                with mock.patch("socket.gethostname", lambda: {host!r}):
+                    print(repr(simulate_random_loads(1, plan)))
+        """
+        return Program.run(
+            [sys.executable, "-c", program],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            capture_output=True,
+            check=True,
+            text=True,
+        ).stdout
+
+    figures = simulate("1", 7, "a")
+    assert "uploaded_bytes" in figures
+    assert simulate("2", 4_000_000, "a-longer-name") == figures
 
 
 def test_the_plans_range_from_light_loads_to_ten_times_too_much():

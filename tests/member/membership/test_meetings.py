@@ -26,6 +26,7 @@ from rafthttp import (
     recover_cluster,
 )
 from rafthttp.http import Administrator, dial_tcp
+from rafthttp.http.incoming import admission
 from rafthttp.member.member_setup import MemberSetup
 from rafthttp.member.membership import discovery, meetings, member
 from rafthttp.member.standalone import StandaloneSetup
@@ -459,7 +460,7 @@ async def test_a_replaced_host_that_stored_nothing_joins_once_it_has_the_list(tm
 
 
 @pytest.mark.wide
-async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path):
+async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path, monkeypatch):
     async with hosts_in(tmp_path) as hosts:
         await hosts.form(0, 1, order="tea")
         await hosts.form(2, 3, order="cups")
@@ -469,6 +470,18 @@ async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path):
         for host, order in ((0, "tea"), (2, "cups")):
             await hosts.conflict(host)
             assert await hosts.orders(host) == [order]
+
+        # The second keeps running, and remembers the first. But nobody lists a stranger any more.
+        monkeypatch.setattr(meetings, "GONE_SECONDS", 1)
+        monkeypatch.setattr(admission, "QUIET_SECONDS", 1)
+        for host in (2, 3):
+            hosts.nodes[host].process.running.membership.members = tuple(hosts.addresses[2:4])
+        for host in (0, 1):
+            await hosts.stop(host)
+            await hosts.start(host, (0, 1))
+        running = [node.process.running for node in hosts.nodes.values()]
+        await until(lambda: not any(parts.membership.rival_ids for parts in running), "no rivals")
+        await until(lambda: not any(parts.handler.conflict.text for parts in running), "it ends")
 
 
 async def test_a_directory_keeps_an_id_only_once_it_has_a_cluster(tmp_path):

@@ -325,7 +325,8 @@ async def test_a_client_stays_with_a_displaced_member_until_that_joins_empty(
             await hosts.stop(1)
             await hosts.start(1, [0, 1])
             await hosts.refusal(1)
-            await hosts.stop(1)  # so only the founder can tell the client what has happened
+            await hosts.stop(0, 1)  # so only the founder's disk can tell what has happened
+            await hosts.start(0, [0])
             with pytest.raises(TimedOutError):
                 await client.cache.get("key")
             await until(lambda: "whose data the other one lacks" in caplog.text)
@@ -480,7 +481,9 @@ async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path, 
             await hosts.stop(host)
             await hosts.start(host, (0, 1))
         running = [node.process.running for node in hosts.nodes.values()]
-        await until(lambda: not any(parts.membership.rival_ids for parts in running), "no rivals")
+        await until(
+            lambda: not any(parts.membership.notes.rival_ids for parts in running), "no rivals"
+        )
         await until(lambda: not any(parts.handler.conflict.text for parts in running), "it ends")
 
 

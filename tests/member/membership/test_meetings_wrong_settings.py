@@ -72,6 +72,11 @@ def test_members_that_have_stopped_do_not_stop_the_winner_once_they_get_their_li
     assert simulate_wrong_settings(20094)["served"]
 
 
+@pytest.mark.wide
+def test_a_client_does_not_move_to_the_winner_after_that_has_restarted():
+    assert simulate_wrong_settings(5039)["served"]
+
+
 def delete_stores(data_dir):
     shutil.rmtree(data_dir)
     return data_dir

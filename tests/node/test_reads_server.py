@@ -53,6 +53,8 @@ def directory(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(link, "REPORT_SECONDS", 0.01)
     monkeypatch.setattr(reader, "REPORT_SECONDS", 0.05)
     monkeypatch.setattr(reads_server, "_POLL_SECONDS", 0.01)
+    monkeypatch.setattr("rafthttp.member.membership.member.EMPTY_SECONDS", 0)
+    monkeypatch.setattr("rafthttp.member.membership.discovery.PAUSE_SECONDS", 0.001)
     caplog.set_level(logging.INFO, "rafthttp")
     return path
 

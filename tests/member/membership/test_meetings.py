@@ -272,9 +272,32 @@ async def test_a_member_of_the_command_that_lost_its_disk_and_its_list_joins_aga
                 assert await hosts.orders(0) == ["tea", "cups"]
 
 
-async def test_a_member_of_the_command_waits_only_once_and_needs_no_way_to_itself(tmp_path):
+@pytest.mark.wide
+async def test_a_member_of_the_command_that_also_lost_its_address_takes_no_write(
+    tmp_path, monkeypatch
+):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(*ALL, order="tea")
+        await hosts.stop(2)
+        hosts.move_aside(2)
+        monkeypatch.setattr(member, "EMPTY_SECONDS", TIMEOUT_SECONDS)
+        secret_file = hosts.secret_file
+        empty = Node(
+            Shop, id=hosts.addresses[2], data_dir=tmp_path / "new", secret_file=secret_file
+        )
+        listener = socket.create_server(("127.0.0.1", int(hosts.addresses[2].split(":")[1])))
+        with empty.process.running_as(RunMode(setup=MemberSetup(is_command=True))):
+            async with served(empty.mount(Starlette()), listener):
+                await until(lambda: "Set RAFTHTTP_ADDRESS" in (empty.join_error or ""))
+                assert empty.leader is None
+
+
+@pytest.mark.parametrize("address", [None, "127.0.0.1:1"])
+async def test_a_member_of_the_command_waits_only_once_and_needs_no_way_to_itself(
+    tmp_path, address
+):
     for is_new in (True, False):
-        node = Node(Shop, address="127.0.0.1:1", data_dir=tmp_path)
+        node = Node(Shop, address=address, data_dir=tmp_path)
         with node.process.running_as(RunMode(setup=MemberSetup(is_command=True))):
             async with node:
                 assert node.joining is is_new

@@ -51,6 +51,8 @@ class Site:
         for port in ports:
             self.start(port, has_list=False)
         self.terminal.ready(*(f"127.0.0.1:{port}" for port in ports), path="/raft/healthz")
+        for port in ports:  # at its first start, a member with its own port waits for others
+            assert self.request("GET", port, "seat").status_code == 404
 
     def request(self, method, port, key, value=None):
         url = self.terminal.local(f"http://127.0.0.1:{port}/kv/{key}")

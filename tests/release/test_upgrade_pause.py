@@ -100,7 +100,7 @@ def test_members_of_both_versions_take_a_pause_from_either_command_line(release,
             for library in (today, release):
                 till.lead(leader)
                 till.write(3)
-                till.pause(library, first)
+                till.pause(library, last if leader is first else first)  # through a follower
                 for member in till.members:
                     assert is_refused_by_the_pause(member), member
                     assert till.read(member)["count"] == len(till.acknowledged)

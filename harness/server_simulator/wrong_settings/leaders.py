@@ -55,6 +55,8 @@ class Leaders:
         self._replacements: dict[str, _Replacement] = {}
         self._able_since: dict[str, float] = {}
         """From this time on, a cluster has had all that it needs to elect a leader, but none."""
+        self._served_on: set[str] = set()
+        """These have had a leader since any replacement, and some member has run ever since."""
         # The keys are nodes, which stand for one run of a host.
         self._led_at: dict[object, float] = {}
         self._warnings: dict[object, _Warning] = {}
@@ -62,6 +64,11 @@ class Leaders:
     def note_replacement(self, new: str, old: str | None, *, is_recovery: bool) -> None:
         """Note a recovery or a restore."""
         self._replacements[new] = _Replacement(old, time.monotonic(), is_recovery)
+        self._served_on -= {old}
+
+    def note_stop(self) -> None:
+        """Note that a host has stopped, and perhaps with it the last member of a cluster."""
+        self._served_on &= set(map(cluster_of, self._hosts))
 
     def is_trial(self, host: Host) -> bool:
         """Return whether a member was restored, and runs without a list."""
@@ -91,7 +98,8 @@ class Leaders:
         replaced_at = max(
             (one.at for one in self._replacements.values() if one.old == cluster), default=0.0
         )
-        has_served_on = any(self._led_at.get(host.node, 0.0) > replaced_at for host in members)
+        has_served_on = cluster in self._served_on
+        has_witness = any(self._led_at.get(host.node, 0.0) > replaced_at for host in members)
         configuration = servers_of(max(members, key=lambda host: host.node.raft.last_index))
         voters = [
             host for host in members if configuration.has_vote(host.node.id) and _is_reachable(host)
@@ -99,6 +107,7 @@ class Leaders:
         following = [host for host in members if host.node.leader is not None]
         if following:
             self.have_led.add(cluster)
+            self._served_on.add(cluster)
             self._led_at.update((host.node, now) for host in following)
         if len(configuration.voters) == 1:
             return False
@@ -109,7 +118,7 @@ class Leaders:
         if is_barred and not has_served_on:
             self._seen["withheld"] = 1
         self._warn(cluster, voters)
-        may_be_replaced = replaced_at and not has_served_on
+        may_be_replaced = replaced_at and not has_witness
         if following or may_be_replaced or len(voters) < configuration.quorum_size:
             return False
         if now - self._able_since.get(cluster, now) > _ELECTION_SECONDS:

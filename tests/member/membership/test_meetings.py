@@ -553,6 +553,9 @@ async def test_a_recovery_beside_the_majority_leaves_two_clusters_and_loses_no_w
             await hosts.conflict(host)
         await until(lambda: "one was recovered" in recovered.handler.conflict.text)
         assert await hosts.orders(0) == ["tea", "after the recovery"]
+        # So a client of the majority does not move to the copy, even while the majority is down.
+        view = recovered.process.running.membership.cluster_view
+        await until(lambda: view().rivals == (hosts.nodes[1].cluster_id,), "it names its rival")
 
         await hosts.stop(*ALL)  # the steps of the message
         hosts.move_aside(0)

@@ -510,6 +510,22 @@ async def test_two_clusters_of_several_serve_on_and_report_each_other(tmp_path, 
         await until(lambda: not any(parts.handler.conflict.text for parts in running), "it ends")
 
 
+@pytest.mark.wide
+async def test_two_clusters_report_each_other_beside_a_third_that_has_stopped(tmp_path):
+    async with hosts_in(tmp_path) as hosts:
+        await hosts.form(0, 1, order="tea")
+        await hosts.form(2, 3, order="cups")
+        await hosts.run_alone(4, "spoons")
+        await hosts.start(4, range(5))
+        await hosts.refusal(4)
+        await hosts.stop(0)
+        parts = (await hosts.start(0, range(5))).process.running
+        await until(lambda: parts.meetings.stopped_rivals == [hosts.addresses[4]], "it finds 4")
+        for _ in range(20):  # during several rounds
+            assert parts.handler.conflict.text is not None
+            await asyncio.sleep(0.03)
+
+
 async def test_a_directory_keeps_an_id_only_once_it_has_a_cluster(tmp_path):
     waiting = {"address": "127.0.0.1:1", "members": ["127.0.0.1:1"], "data_dir": tmp_path}
     async with Node(Shop, id="mistyped", **waiting):

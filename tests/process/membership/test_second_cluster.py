@@ -21,7 +21,8 @@ async def put(key: str, request: Request):
 
 @app.get("/kv/{key}")
 async def get(key: str):
-    return Response(await node.cache.get(key))
+    value = await node.cache.get(key)
+    return Response(value, 404 if value is None else 200)
 """
 UVICORN = "uvicorn shop:app --host 127.0.0.1 --port {port}"
 COMMANDS = {

@@ -1,6 +1,7 @@
 """Drawn mistakes in the variables of hosts lose no write, and split no cluster."""
 
 import shutil
+from functools import partial
 
 import pytest
 
@@ -95,7 +96,6 @@ PLANTED_BUGS = {
     "replaced": (meetings, "withhold_vote", never_withhold),
     "stays": (ranking.ClusterSummary, "replaces", lambda *_: True),
     "client": (cluster_search, "find_rivals", lambda *_: set()),
-    "wins": (ranking.ClusterSummary, "rank", property(rank_by_id)),
     "kept": (unused_stores, "_is_of_user", lambda _: False),
     "joined": (unused_stores, "_is_of_user", lambda _: True),
     "nothing deleted": (assembly, "move_aside", delete_stores),
@@ -107,3 +107,20 @@ PLANTED_BUGS = {
 def test_a_planted_bug_is_found(rule, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[rule])
     assert first_failure(simulate_wrong_settings, f"InvariantError: {rule}:") is not None
+
+
+@pytest.mark.mutant
+def test_a_rank_that_ignores_data_is_found(monkeypatch):
+    # Few seeds need the rank, because an empty member with a list joins the others in any case.
+    itself = ("MEMBERS itself",)
+    plan = plan_of(
+        Step(0, "start", 0, itself),
+        Step(0, "start", 1, itself),
+        Step(8, "write", 0),
+        Step(1, "start", 0),
+        Step(8, "write", 0),
+    )
+    simulate_wrong_settings(0, plan)
+    monkeypatch.setattr(ranking.ClusterSummary, "rank", property(rank_by_id))
+    run = partial(simulate_wrong_settings, plan=plan)
+    assert first_failure(run, "InvariantError: wins:", tries=20) is not None

@@ -364,7 +364,6 @@ STATES = [
 SHUT_DOWN = {
     has_left: ("worker",),
     has_stopped_after_an_error: ("member", "worker"),
-    is_beside_a_recovered_cluster: ("member", "worker"),
 }
 """Who gets a `ShutdownError` in which state. All other calls end with a `TimedOutError`."""
 

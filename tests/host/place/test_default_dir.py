@@ -63,6 +63,9 @@ def read_advice(module, **arguments):
         ("shop-1.2.0", "shop-1.3.0rc1"),
         ("shop-3f9c2ab/src", "shop-77e01cd/src"),
         ("releases/41", "releases/42"),
+        ("srv/blue/src", "srv/green/src"),
+        ("shop_green", "shop_blue"),
+        ("Blue.shop.example", "Green.shop.example"),
     ],
 )
 def test_another_release_is_refused_while_the_old_one_is_still_there(version, before, after):

@@ -23,8 +23,9 @@ _RELEASE: Final = re.compile(
     r"^v?[0-9][0-9._TZ-]*$"  # 41, v1.2.0, 2026-12-24T0300
     r"|(^|(?<=[-_]))[0-9a-f]{7,40}$"  # 3f9c2ab, shop-3f9c2ab, shop-20261224
     r"|[0-9]+(\.[0-9]+)+[a-z0-9.+]*"  # shop-1.3.0rc1, python3.15
+    r"|(?i:(?<![a-z])(blue|green)(?![a-z]))"  # green, shop-blue, blue.shop.example
 )
-"""The directory of a release is usually named after its number, its time or its commit."""
+"""The directory of a release is usually named after its number, time, commit or colour."""
 _MODULE: Final = "module"
 
 

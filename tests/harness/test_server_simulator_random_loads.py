@@ -247,6 +247,11 @@ def test_the_writes_of_many_clients_wait_their_turn_on_their_first_connections()
 
 
 @pytest.mark.wide
+def test_a_slow_disk_serves_the_callers_of_a_busy_follower_if_the_load_fits():
+    assert list(simulate_random_loads(20827000040).ends) == ["served"]
+
+
+@pytest.mark.wide
 def test_the_first_burst_of_a_client_does_not_make_its_link_look_slow():
     plan = Plan(1, 100, ("get",), read_bytes=4 * KIB, client_link=128 * KIB, pause_seconds=0.5)
     assert set(simulate_random_loads(273, plan).ends) == {"served"}

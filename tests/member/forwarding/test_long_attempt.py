@@ -34,7 +34,7 @@ class Member(MemberRequests):
         self.applying_seconds = applying_seconds
         self.checks = 0
         self.timeouts = []
-        proposer = SimpleNamespace(may_hold_commands=False, apply=self._apply)
+        proposer = SimpleNamespace(may_hold_commands=False, admit=self._apply)
         leader_client = SimpleNamespace(pending_bytes_max=LARGE, proposer=proposer)
         leader_client.apply = self._apply
         leader_client.calls = SimpleNamespace(deliveries=set)

@@ -6,7 +6,16 @@ import random
 import pytest
 
 from harness.waiting import until
-from rafthttp import FSM, BytesSnapshot, EntryTooLargeError, Node, Outcome, TimedOutError
+from rafthttp import (
+    FSM,
+    BytesSnapshot,
+    EntryTooLargeError,
+    Node,
+    Outcome,
+    SessionFSM,
+    TimedOutError,
+)
+from rafthttp.member.forwarding.command_batch import Command
 from rafthttp.member.forwarding.proposer import Proposer
 from rafthttp.raft.runtime.commands.proposals import Pending
 
@@ -91,3 +100,52 @@ async def test_a_request_that_is_given_up_frees_its_place():
         await asyncio.wait([request])
         await node.apply(b"last")
     assert count_under_way(proposer) == 0
+
+
+@pytest.mark.parametrize("size", [4000, 40_000], ids=["batched", "large"])
+async def test_the_leaders_own_commands_wait_in_one_order_with_forwarded_ones(size):
+    fsm = Echo()
+    applied = []
+    fsm.apply = lambda log: applied.append(log.data[:1])
+    async with Node(fsm) as node:
+        await node.apply(b"0")
+        parts = node._runner.parts()
+        proposer = parts.leader_client.proposer
+        queue = proposer._admission.queue_for(size)
+        assert queue.enter(1 << 20, parts.requests.clock())
+        calls = []
+        for call in [
+            node.apply(b"a".ljust(size)),
+            proposer.apply_forwarded(node.raft, [(b"b".ljust(size), 60.0)]),
+            node.apply(b"c".ljust(size)),
+        ]:
+            calls.append(asyncio.ensure_future(call))
+            await until(lambda: queue.waiting_bytes == len(calls) * size, "it waits")
+        queue.fail(1 << 20, parts.requests.clock(), None)
+        await asyncio.gather(*calls)
+    assert applied == [b"0", b"a", b"b", b"c"]
+
+
+@pytest.mark.parametrize("is_full", [False, True], ids=["room", "full"])
+@pytest.mark.parametrize("gives_up", [False, True], ids=["answered", "given up"])
+async def test_a_batch_of_the_leaders_clients_counts_in_that_queue(is_full, gives_up):
+    async with Node(SessionFSM(Echo())) as node:
+        await node.apply(b"first")
+        parts = node._runner.parts()
+        proposer = parts.leader_client.proposer
+        queue = proposer._admission.queue_for(4000)
+        others_bytes = 1 << 20 if is_full else 1024
+        assert queue.enter(others_bytes, parts.requests.clock())
+        command = Command(b"a".ljust(4000), "one", None, is_urgent=False)
+        sent = parts.requests.begin_batch().send(command, 60.0)
+        if is_full:
+            await until(lambda: queue.waiting_bytes > 4000, "it waits")
+        else:
+            assert queue.under_way_bytes > others_bytes + 4000
+        queue.fail(others_bytes, parts.requests.clock(), None)
+        if gives_up:
+            sent.give_up()
+        else:
+            await sent.attempt
+            assert b"a   " in sent.take_answer()
+        await until(lambda: count_under_way(proposer) == 0, "its place is free")

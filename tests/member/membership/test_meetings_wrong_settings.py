@@ -78,6 +78,11 @@ def test_a_client_does_not_move_to_the_winner_after_that_has_restarted():
     assert simulate_wrong_settings(5039)["served"]
 
 
+@pytest.mark.wide
+def test_a_joiner_whose_member_stops_for_another_cluster_joins_that_one():
+    assert simulate_wrong_settings(7181)["served"]
+
+
 def delete_stores(data_dir):
     shutil.rmtree(data_dir)
     return data_dir

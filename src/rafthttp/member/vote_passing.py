@@ -15,9 +15,8 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.messages import NOTHING_DONE, UNKNOWN_OPERATION, ForwardResponse
 from rafthttp.member.forwarding.format import ForwardFormatError
-from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.raft.errors import RaftError, RaftHttpError

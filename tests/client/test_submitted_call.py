@@ -11,6 +11,7 @@ from harness.servers.streaming_clients import Tally
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Client, Node
 from rafthttp.client import background, streams
+from rafthttp.client.submitted_call import SubmittedCall
 from rafthttp.http import Listener
 
 
@@ -78,3 +79,13 @@ async def test_a_client_works_after_an_exception_at_the_start_of_its_thread(has_
         assert tasks.count("renews locks") == 1
     for join in joins:
         await asyncio.to_thread(join)
+
+
+async def test_an_error_in_making_the_coroutine_reaches_the_caller():
+    def fail():
+        raise TypeError("a wrong argument")
+
+    submitted = SubmittedCall(fail)
+    submitted.start(asyncio.get_running_loop())
+    with pytest.raises(TypeError, match="a wrong argument"):
+        await asyncio.wait_for(submitted.wait_on_loop(), TIMEOUT_SECONDS)

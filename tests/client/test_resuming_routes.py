@@ -13,7 +13,7 @@ from rafthttp.client import nearby_member, resuming, streams
 from rafthttp.client.order import LOCAL
 from rafthttp.http import Listener
 from rafthttp.http.outgoing import attempt_limit
-from rafthttp.member.forwarding import requests as member_requests
+from rafthttp.member.forwarding import proposer as member_proposer
 from rafthttp.member.forwarding.proposer import Proposer
 from rafthttp.member.operations import held_commands, write_batches
 from rafthttp.member.operations.client_format import Resume
@@ -80,7 +80,7 @@ class Member:
 
     def _watch_proposals(self, monkeypatch):
         apply = Proposer.apply
-        begin_proposals = member_requests.begin_proposals
+        begin_proposals = member_proposer.begin_proposals
 
         async def propose_later(propose, data, timeout):
             if MARK in data:
@@ -100,7 +100,7 @@ class Member:
             return lambda *both: asyncio.ensure_future(propose_later(propose, *both))
 
         monkeypatch.setattr(Proposer, "apply", apply_later)
-        monkeypatch.setattr(member_requests, "begin_proposals", begin_later)
+        monkeypatch.setattr(member_proposer, "begin_proposals", begin_later)
 
     def block(self, place):
         self.uploads = 0

@@ -21,7 +21,7 @@ from rafthttp.features.queues import calls, operations, records
 from rafthttp.features.requests import split_index
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
-from rafthttp.member.forwarding import requests as member_requests
+from rafthttp.member.forwarding import proposer as member_proposer
 from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN
 from rafthttp.member.forwarding.format import decode_answers
 from rafthttp.member.forwarding.requests import MemberRequests
@@ -102,7 +102,7 @@ class Member:
 
 @asynccontextmanager
 async def open_member(monkeypatch):
-    begin_proposals = member_requests.begin_proposals
+    begin_proposals = member_proposer.begin_proposals
     send = WriteBatches._send
     read_index = MemberRequests.read_index
 
@@ -134,7 +134,7 @@ async def open_member(monkeypatch):
         await node.call(Till.add, 0)
         member = Member(node, await node.open_session())
         monkeypatch.setattr(
-            member_requests,
+            member_proposer,
             "begin_proposals",
             lambda raft: partial(propose_and_hold, begin_proposals(raft)),
         )
@@ -345,7 +345,7 @@ async def test_a_refused_write_is_freed_without_the_collector(monkeypatch, error
 
     begin_batch = MemberRequests.begin_batch
     async with open_member(monkeypatch) as member:
-        monkeypatch.setattr(member_requests, "begin_proposals", lambda _: refuse)
+        monkeypatch.setattr(member_proposer, "begin_proposals", lambda _: refuse)
         monkeypatch.setattr(MemberRequests, "begin_batch", begin_and_watch)
         gc.disable()
         try:

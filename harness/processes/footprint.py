@@ -25,7 +25,9 @@ _LIBRARIES = (
     "celery.canvas",
     "celery.signals",
     "django.core.cache",
+    "django.core.checks",
     "django.core.signals",
+    "django.tasks",
     "kombu.transport",
     "pydantic.root_model",
     "pydantic.type_adapter",
@@ -74,6 +76,8 @@ def _parts_of_module(name: str, module: Any) -> Iterator[tuple[str, Any]]:
             yield from _parts_of_class(value)
         if kind.__name__ == "Signal":
             yield key, len(value.receivers)
+        elif value is sys.lazy_modules:  # like `sys.modules`, it only tells what was imported
+            continue
         elif kind in (dict, list, set):
             items = list(value.values() if kind is dict else value)
             if count := sum(map(_is_ours, items)):

@@ -34,7 +34,7 @@ class Echo(FSM):
 
 
 def count_under_way(proposer):
-    return sum(queue.under_way_bytes + queue.waiting_bytes for queue in proposer._admission._queues)
+    return sum(queue.under_way_bytes + queue.waiting_bytes for queue in proposer.admission._queues)
 
 
 @pytest.mark.parametrize("sizes", [(10,), (4000,), (9000,), (10, 600, 4000, 9000)], ids=str)
@@ -111,7 +111,7 @@ async def test_the_leaders_own_commands_wait_in_one_order_with_forwarded_ones(si
         await node.apply(b"0")
         parts = node._runner.parts()
         proposer = parts.leader_client.proposer
-        queue = proposer._admission.queue_for(size)
+        queue = proposer.admission.queue_for(size)
         assert queue.enter(1 << 20, parts.requests.clock())
         calls = []
         for call in [
@@ -133,7 +133,7 @@ async def test_a_batch_of_the_leaders_clients_counts_in_that_queue(is_full, give
         await node.apply(b"first")
         parts = node._runner.parts()
         proposer = parts.leader_client.proposer
-        queue = proposer._admission.queue_for(4000)
+        queue = proposer.admission.queue_for(4000)
         others_bytes = 1 << 20 if is_full else 1024
         assert queue.enter(others_bytes, parts.requests.clock())
         command = Command(b"a".ljust(4000), "one", None, is_urgent=False)

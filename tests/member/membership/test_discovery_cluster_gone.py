@@ -36,12 +36,14 @@ async def introduce(address, _timeout):
         ("empty follower", False),
         ("empty go", False),
         ("stranger leader", False),
+        ("stranger follower", False),
+        ("stranger go", False),
         ("stranger silent", True),
-        ("stranger follower", True),
+        ("stranger joiner", True),
         ("empty joiner", True),
     ],
 )
-async def test_a_cluster_is_gone_only_if_another_one_answers_or_no_server_has_a_log(
+async def test_a_cluster_is_gone_if_none_of_it_answers_and_others_run_in_its_place(
     servers, is_gone
 ):
     layer = SimpleNamespace(introduce=introduce)

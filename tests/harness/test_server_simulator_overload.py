@@ -116,6 +116,7 @@ def test_a_queue_without_admission_is_found(monkeypatch):
         return await call(*args)
 
     monkeypatch.setattr(Node, "call", call_urgently)
+    monkeypatch.setattr("rafthttp.member.forwarding.proposer.is_urgent", lambda _: True)
     monkeypatch.setattr("harness.server_simulator.overload._FLOOD_FACTOR", 2.5)
     rules = broken_rules("flood", LARGE_ON_LINKS)
     assert rules >= {"pending", "normal", "lock", "small", "answers", "prompt"}

@@ -152,7 +152,6 @@ class Store(StateMachine):
         self._record("place", body.user)
         self.enqueue("ship", order.id)
         log.info("placed %s in %.3f s", order.id, time.perf_counter() - began)
-        self.timings.append(time.perf_counter() - began)
         return order
 
     @command
@@ -387,32 +386,32 @@ class Store(StateMachine):
         self.users[name] = user
 
     @command
-    def right_pass_the_generator(self, name: str) -> str:
+    def right_but_refused_pass_the_generator(self, name: str) -> str:
         code = draw_code(self.entry.random)
         self.coupons[code] = 1
         return f"{uuid5(UUID(int=1), name)} {hashlib.sha256(code.encode()).hexdigest()}"
 
     @command
-    def right_overwrite_the_factories(self, body: OrderIn) -> None:
+    def right_but_refused_overwrite_the_factories(self, body: OrderIn) -> None:
         order = Order(**body.model_dump())
         order.id = self._new_id()
         order.created_at = self.entry.time
         self.orders[body.user] = order
 
     @command
-    def right_copy_of_a_stored_order(self, key: str, status: Status) -> Order:
+    def right_but_refused_copy_of_a_stored_order(self, key: str, status: Status) -> Order:
         fields = self.orders[key].model_dump()
         self.orders[key] = Order(**{**fields, "status": status})
         return Order.model_validate(self.orders[key].model_dump() | {"coupon": None})
 
     @command
-    def right_fields_in_a_dictionary(self, body: OrderIn) -> None:
+    def right_but_refused_fields_in_a_dictionary(self, body: OrderIn) -> None:
         fields = body.model_dump()
         fields.update(id=self._new_id(), created_at=self.entry.time)
         self.orders[body.user] = Order(**fields)
 
     @command
-    def right_validate_and_drop(self, body: OrderIn) -> None:
+    def right_but_refused_validate_and_drop(self, body: OrderIn) -> None:
         Order(**body.model_dump())
         self.audit.append(body.user)
 

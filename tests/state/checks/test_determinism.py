@@ -1,4 +1,4 @@
-"""A command is named exactly if two copies of the state would differ after it.
+"""A command is refused if it names a clock or a random source, itself or through other code.
 
 Each case is the body of a command. Two real copies run it, and show whether it is right.
 """
@@ -7,6 +7,7 @@ import importlib
 import random
 import sys
 import textwrap
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -21,37 +22,27 @@ from rafthttp.testing.typed_replicas import Copy
 pytestmark = pytest.mark.slow
 
 HELPERS = """
-import time
 from uuid import uuid4
 
 def new_id():
     return uuid4().hex
-
-def timed(function):
-    began = time.perf_counter()
-    return function(), time.perf_counter() - began
 """
 
 HEAD = """
-import dataclasses, functools, heapq, json, logging, os, random, secrets, time, uuid
+import dataclasses, functools, json, logging, os, random, secrets, time, uuid
 from contextlib import contextmanager
 from datetime import UTC, date, datetime, timedelta
-from typing import ClassVar, NamedTuple, TypedDict
+from typing import Annotated, ClassVar, NamedTuple, TypedDict
 from uuid import UUID, uuid4
 
 import attrs, msgspec, pydantic
 from django.utils import timezone
-from opentelemetry.sdk.trace import TracerProvider
-from prometheus_client import CollectorRegistry, Histogram
 
 import flow_helpers
 from rafthttp import StateMachine, command
 
 log = logging.getLogger("shop")
-tracer = TracerProvider(shutdown_on_exit=False).get_tracer("shop")
-SECONDS = Histogram("seconds", "", registry=CollectorRegistry())
 DICE = random.Random()
-TIMINGS = []
 
 class Draft(pydantic.BaseModel):
     name: str
@@ -64,13 +55,19 @@ class Student(pydantic.BaseModel):
 class Aliased(pydantic.BaseModel):
     id: UUID = pydantic.Field(default_factory=uuid4, validation_alias="key")
 
-class Derived(pydantic.BaseModel):
-    id: UUID = pydantic.Field(default_factory=uuid4)
+class Invite(pydantic.BaseModel):
+    code: str
 
-    @pydantic.model_validator(mode="before")
+    @pydantic.field_validator("code")
     @classmethod
-    def derive(cls, data):
-        return {"id": UUID(int=1), **data}
+    def fill(cls, code):
+        return code or secrets.token_hex()
+
+class Salted(pydantic.BaseModel):
+    code: Annotated[str, pydantic.AfterValidator(lambda code: code + secrets.token_hex())]
+
+class Private(pydantic.BaseModel):
+    _id: UUID = pydantic.PrivateAttr(default_factory=uuid4)
 
 class Named(Student):
     def __init__(self, name, **fields):
@@ -103,6 +100,13 @@ class Ticket:
     def open(cls, name):
         return cls(name)
 
+    @classmethod
+    def open_at(cls, name, at):
+        return cls(name, at)
+
+    def split(self):
+        return type(self)(self.name)
+
 @dataclasses.dataclass
 class Late:
     id: str | None = None
@@ -127,14 +131,17 @@ class Pair(NamedTuple):
 class Row(TypedDict):
     at: float
 
-class Stopwatch:
-    def __init__(self, name):
-        self.name = name
-        self.began = time.monotonic()
-
 class Clock:
     def now(self):
+        return self._read()
+
+    def _read(self):
         return datetime.now(UTC)
+
+    def epoch(self):
+        return datetime.min
+
+CLOCK = Clock()
 
 @dataclasses.dataclass(frozen=True)
 class Frozen:
@@ -143,36 +150,40 @@ class Frozen:
     def __post_init__(self):
         object.__setattr__(self, "id", uuid4().hex)
 
-def record(seconds):
-    if seconds < 0:
-        raise ValueError("a duration is negative")
-    TIMINGS.append(seconds)
-
 def check_deadline(deadline):
     if datetime.now(UTC) < deadline:
         raise ValueError("too early")
 
 @contextmanager
 def measured():
-    began = time.time()
+    began = time.perf_counter()
     yield
-    SECONDS.observe(time.time() - began)
+    log.info("%f s", time.perf_counter() - began)
 
 def time_or_now(at=None):
     return at or datetime.now(UTC)
 
-MISSING = object()
+def read(clock=time.time_ns):
+    return clock()
 
-def id_or_new(id=MISSING):
-    return uuid4() if id is MISSING else id
+def draw(generator):
+    return generator.random()
 
-def with_a_time(function):
-    @functools.wraps(function)
-    def wrapper():
-        return function(at=datetime.min)
+def codes():
+    while True:
+        yield secrets.token_hex()
+
+def stamp_in(shop):
+    shop.stamp()
+
+def stamped(method):
+    @functools.wraps(method)
+    def wrapper(self):
+        self.stamp()
+        return method(self)
     return wrapper
 
-fixed_time = with_a_time(time_or_now)
+FORMATS = {"plain": [str], "stamped": [lambda name: f"{name} {time.time()}"]}
 
 def same(value):
     return value
@@ -181,11 +192,6 @@ def is_odd():
     if random.random() < 0.5:
         return True
     return False
-
-def log_sometimes():
-    if random.random() < 0.5:
-        return
-    log.info("sampled")
 
 class Base(StateMachine):
     texts: list[str]
@@ -197,7 +203,7 @@ class Base(StateMachine):
     objects: list[
         Student | Aliased | Team | Checked | Ticket | Late | Note | Event | Pair | Row | Draft
     ]
-    timings: ClassVar[list[float]] = []
+    logger: ClassVar = log
 
     @command
     def prepare(self) -> None:
@@ -214,6 +220,13 @@ class Base(StateMachine):
 
     def stamp(self):
         self.text = str(time.time_ns())
+
+    @stamped
+    def audit(self):
+        pass
+
+    def get(self):
+        return time.time()
 """
 
 CLASS = """
@@ -247,68 +260,39 @@ VARYING = [
     "time_or_now()",
     "time_or_now(draft.at)",
     "nothing or uuid4()",
-    "id_or_new()",
     "Clock().now()",
+    "CLOCK.now()",
     "Frozen().id",
-    "flow_helpers.timed(lambda: 1)[1] + time.time()",
     "self.tickets['a'].age",
     "Student(name=name).id",
     "''.join(random.choice('abc') for _ in range(30))",
+    "uuid.uuid8()",
+    "read()",
+    "draw(DICE)",
+    "draw(random)",
+    "next(codes())",
+    "next(iter(uuid4, None))",
+    "FORMATS['stamped'][0](name)",
+    "Invite(code='').code",
+    "Salted(code=name).code",
+    "Private()._id",
+    "[time for time in 'ab'] + [time.time()]",
 ]
 CONSTANT = [
     "self.entry.time",
     "self.entry.random.random()",
     "UUID(int=self.entry.random.getrandbits(128), version=4)",
     "uuid.uuid5(id, name)",
+    "uuid.uuid8(1, 2, 3)",
     "random.Random(name).random()",
-    "id or uuid4()",
-    "id_or_new(id)",
-    "fixed_time()",
-    "Derived().id",
-    "id if isinstance(id, UUID) else uuid4()",
-    "uuid4() if name == '' else name",
+    "draw(self.entry.random)",
     "student.id",
-    "time_or_now(self.entry.time)",
-    "data.get('name', uuid4())",
-    "flow_helpers.timed(lambda: 1)[0]",
-    "Stopwatch(name).name",
-    "Student(name=name).name",
-    "Pair(name, time.time()).name",
-    "{'name': name, 'at': time.time()}['name']",
-    "len(str(uuid4()))",
-    "datetime.now(UTC).tzinfo",
     "time.strftime('%Y', time.gmtime(0))",
-]
-ROUTES = [
-    "value = {}",
-    "value = same({})",
-    "_, value = name, {}",
-    "box = {{}}\nbox['key'] = {}\nvalue = box['key']",
-    "for value in [{}]:\n    pass",
-    "def make():\n    return {}\nvalue = make()",
-    "try:\n    value = {}\nexcept KeyError:\n    value = 0",
-]
-COMPARED = [
-    "self.text = str(value)",
-    "self.text += f'{value}'",
-    "self.texts.append(str(value))",
-    "self.by_name[str(value)] = name",
-    "names = self.by_name\nnames.setdefault(name, '%s' % (value,))",
-    "self.texts = [*self.texts, json.dumps(str(value))]",
-    "self.keep(value)",
-    "heapq.heappush(self.texts, str(value))",
-    "for ticket in self.tickets.values():\n    ticket.name = str(value)",
-    "self.tickets['a'].rename(str(value))",
-    "self.enqueue('mail', str(value))",
-    "return str(value)",
-]
-NOT_COMPARED = [
-    "log.info('%s', value, extra={'value': value})",
-    "TIMINGS.append(value)",
-    "self.timings.append(value)",
-    "with tracer.start_as_current_span('run') as span:\n    span.set_attribute('a', str(value))",
-    "copy = dict(self.by_name)\ncopy['at'] = value\nlog.info(copy)",
-    "value = name\nself.text = value",
+    "datetime.fromisoformat('2020-01-01') + timedelta(days=1)",
+    "CLOCK.epoch()",
+    "isinstance(student, Student | Ticket)",
+    "type(student) is Student",
+    "secrets.compare_digest(name, 'ann')",
 ]
 
 WRONG = [
@@ -348,51 +332,46 @@ WRONG = [
     "row = {'at': time.time()}\nself.keep(row.pop('at'))",
     "fields = student.model_dump()\nfields.pop('id')\nself.objects.append(Student(**fields))",
     "self.objects.append(Student(**draft.model_dump(exclude_unset=True)))",
-    "self.tickets[name] = Ticket(name)\nself.tickets[name].name = 'bob'",
+    "self.objects.append(Student(**data))",
+    "self.objects.append(Student.model_validate_json(json.dumps(data)))",
+    "self.objects.append(self.tickets['a'].split())",
+    "self.objects += map(Ticket, [name])",
+    "student = draft\nself.objects.append(Student(**student.model_dump()))",
+    "clock = time.time\nself.keep(clock())",
+    "clock = Clock()\nself.keep(clock.now())",
+    "self.deck.sort(key=lambda _: random.random())",
+    "stamp_in(self)",
+    "self.audit()",
+    "began = time.perf_counter()\nlog.info('%s', began)\nself.keep(began)",
+    "began = time.perf_counter\nself.keep(began())",
+    "self.text = began = str(time.perf_counter())",
+    "log.info('%s', now := time.time())\nself.keep(now)",
 ]
 RIGHT = [
     "self.objects.append(student)",
     "self.objects.append(Student(id=id, name=name))",
+    "self.objects.append(Student(id=id, **data))",
     "self.objects.append(Student(**student.model_dump()))",
     "self.objects.append(Student(**{**data, 'id': id}))",
     "self.objects.append(Student.model_validate(data | {'id': id}))",
-    "self.objects.append(Student.model_validate(student))",
-    "data['id'] = id\nself.objects.append(Student(**data))",
-    "self.objects.append(Student(**json.loads(student.model_dump_json())))",
-    "self.objects.append(Student(name=name).model_copy(update={'id': id}))",
-    "made = Student(name=name)\nmade.id = id\nself.objects.append(made)",
     "self.objects.append(Aliased(key=id))",
     "self.keep(Named(name, id=id).id)",
-    "self.keep(Named(name).name)",
     "self.objects.append(Team(captain=student))",
     "self.objects.append(Ticket(name, self.entry.time.timestamp()))",
-    "self.objects.append(Ticket(*(name, 0.0)))",
-    "self.objects.append(Late(name))",
-    "self.objects.append(Late(self.text))",
+    "self.objects.append(Ticket.open_at(name, 0.0))",
     "self.objects.append(Note(name, id))",
     "self.objects.append(Event(name, self.entry.time))",
     "self.tickets['a'].rename(name)",
     "log.info('%s', Event(name))\nself.keep(name)",
-    "began = time.time()\nself.keep(name)\nSECONDS.observe(time.time() - began)\nreturn name",
-    "with measured(), SECONDS.time():\n    self.keep(name)",
-    "began = time.time()\nif time.time() - began > 1:\n    log.warning('slow')\nself.keep(name)",
-    "self.keep(name)\nif random.random() < 0.5:\n    return name\nlog.info('sampled')\nreturn name",
-    "began = time.monotonic()\nself.keep(name)\nrecord(time.monotonic() - began)",
-    "self.by_name.update(data)\ndata['at'] = time.time()\nlog.info(data)",
-    "event = {'name': name, 'at': time.time()}\nlog.info(event.pop('at'))\nself.keep(event)",
-    "self.tickets[name] = Ticket(name)\nself.tickets[name].at = 0.0",
-    "log_sometimes()\nself.keep(name)",
-    "random.seed(name)\nself.keep(random.random())",
-    "DICE.seed(self.entry.index)\nDICE.shuffle(self.deck)",
-    "dice = random.Random()\ndice.seed(name)\nself.keep(dice.random())",
+    "self.logger.info('%s', time.time())",
+    "logging.getLogger('shop').info('%s', uuid4())",
+    "began = time.perf_counter()\nself.keep(name)\nlog.info('%s', time.perf_counter() - began)",
+    "with measured():\n    self.keep(name)",
     "self.entry.random.shuffle(self.deck)",
-    "if not id:\n    id = uuid4()\nself.keep(id)",
     "time = self.entry\nself.keep(time.time)",
-    "sorted(self.deck, key=lambda _: time.time())\nself.keep(name)",
-    "row = {'at': time.time()}\nlog.info(row)\nrow.clear()\nself.keep(row)",
-    "self.tickets[name] = Ticket(name)\nself.tickets[name].at = 0.0",
-    "made = Note(name)\nfor key in ['id']:\n    setattr(made, key, id)\nself.objects.append(made)",
-    "self.keep(Student(name=name).model_dump(exclude_unset=True))",
+    "ticket: Ticket = self.tickets['a']\nself.keep(ticket.name)",
+    "match student:\n    case Student(name=found):\n        self.keep(found)",
+    "same(self)\nself.keep(self.by_name.get(name))",
 ]
 SELDOM_DIFFERENT = [
     "if 'name' not in data:\n    data['name'] = uuid4().hex\nself.keep(data['name'])",
@@ -435,7 +414,8 @@ def judge(tmp_path, monkeypatch, caplog):
         with caplog.at_level("DEBUG", "rafthttp.node"):
             lines = [line for machine in machines for line in find_mistakes(machine)]
         text = "\n".join(line for line in lines if " differs from " in line)
-        assert "cannot examine" not in caplog.text
+        assert "cannot" not in caplog.text
+        assert not [line for line in lines if "cannot be checked" in line]
         assert "prepare" not in text
         return differing, [body for at, body in enumerate(bodies) if f" Shop{at}.run() " in text]
 
@@ -459,29 +439,14 @@ def differs(shop, machine):
 
 
 @pytest.mark.wide
-def test_a_value_is_named_if_it_varies_and_reaches_what_members_compare(judge):
-    rng = random.Random(0)
-    triples = [
-        *((value, rng.choice(ROUTES), rng.choice(COMPARED)) for value in VARYING + CONSTANT),
-        *((rng.choice(VARYING), rng.choice(ROUTES), use) for use in COMPARED + NOT_COMPARED),
-    ]
-    differing, named = judge([f"{route.format(value)}\n{use}" for value, route, use in triples])
-    assert named == differing
-    assert len(named) == len(VARYING) + len(COMPARED)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("use", COMPARED + NOT_COMPARED)
-def test_so_is_each_value_in_each_use(judge, use):
-    rng = random.Random(use)
-    bodies = [f"{rng.choice(ROUTES).format(value)}\n{use}" for value in VARYING + CONSTANT]
-    differing, named = judge(bodies)
-    assert named == differing
-    assert len(named) == (len(VARYING) if use in COMPARED else 0)
+def test_exactly_the_values_that_vary_are_named(judge):
+    varying = [f"self.keep({value})" for value in VARYING]
+    constant = [f"self.keep({value})" for value in CONSTANT]
+    assert judge(varying + constant) == (varying, varying)
 
 
 @pytest.mark.wide
-def test_factories_methods_and_conditions_are_followed(judge):
+def test_the_code_that_a_command_names_is_followed(judge):
     assert judge(WRONG) == (WRONG, WRONG)
 
 
@@ -507,3 +472,19 @@ def test_a_partial_as_a_factory_is_named_after_its_function(judge):
     judge(["self.objects.append(Checked())"])
     (line,) = find_mistakes(sys.modules["flow_shop"].Shop0)
     assert " uses datetime.now() through the default_factory of Checked.at," in line
+
+
+def test_a_clock_within_a_factory_is_named_at_the_call_of_its_class(judge):
+    judge(["self.objects.append(Team())"])
+    shop = sys.modules["flow_shop"]
+    (line,) = find_mistakes(shop.Shop0)
+    last_line = len(Path(shop.__file__).read_text().splitlines())
+    assert line.startswith(f"{shop.__file__}:{last_line}: ")
+    assert " uses uuid4() through the default_factory of Student.id," in line
+
+
+def test_only_a_stopwatch_for_a_logger_may_be_in_a_variable(judge):
+    right = "began = time.perf_counter()\nlog.info('%s', time.perf_counter() - began)"
+    other_clock = right.replace("perf_counter", "time")
+    other_reader = f"{right}\nsame(began)"
+    assert judge([right, other_clock, other_reader]) == ([], [other_clock, other_reader])

@@ -46,7 +46,10 @@ TRUSTED = SHOP.replace("@command", "@command(trusted=True)").replace(
     "@query", "@query(trusted=True)"
 )
 MESSAGE = """\
-the source of Shop shows mistakes that would damage its state:
+the source of Shop shows mistakes that would damage its state, 4 in all. If a method is right as \
+it is, write @command(trusted=True) or @query(trusted=True). That needs no new `version`. Do the \
+same first if the stored data have calls of the command, and correct it in a later release with a \
+higher `version`.
 FILE:21: the command Shop.move() can raise KeyError for self.stock[target] after its change in \
 line 20, and an exception undoes nothing. Check everything first, and then change the state or \
 enqueue.
@@ -55,10 +58,7 @@ a restart. Instead, use self.entry.time.
 FILE:16: the command Shop.take() can raise after its change in line 14, and an exception undoes \
 nothing. Check everything first, and then change the state or enqueue.
 FILE:25: the query Shop.count() changes the state, in one process only. Change a copy, or make it \
-a command.
-If a method is right as it is, write @command(trusted=True) or @query(trusted=True). That needs \
-no new `version`. Do the same first if the stored data have calls of the command, and correct it \
-in a later release with a higher `version`"""
+a command"""
 
 numbers = itertools.count()
 
@@ -163,8 +163,19 @@ def test_the_check_reads_the_source_as_it_was_at_the_import(load, tmp_path):
     assert len(find_mistakes(module.Shop)) == 4
 
 
-def test_a_class_without_source_passes(load):
-    assert find_mistakes(load(SHOP, keeps_source=False).Shop) == []
+def test_a_command_without_source_is_named_and_the_others_are_checked(load, caplog):
+    base = load(SHOP.replace("Shop", "Base"), keeps_source=False)
+    module = load(
+        f"import time, rafthttp, {base.__name__}\n"
+        f"class Shop({base.__name__}.Base):\n"
+        "    @rafthttp.command\n"
+        "    def now(self) -> float:\n"
+        "        return time.time()\n"
+    )
+    (mistake,) = find_mistakes(module.Shop)
+    assert "Shop.now() uses time.time()" in mistake
+    (warning,) = caplog.messages
+    assert "cannot check Base.move(), Base.stamp(), Base.take(), Base.count() for" in warning
 
 
 def test_the_classes_of_the_library_pass():
@@ -177,14 +188,27 @@ def test_a_crash_of_one_check_leaves_the_others(load, monkeypatch):
     assert "Shop.stamp()" in mistake
 
 
-def test_a_long_refusal_counts_what_it_leaves_out_and_fits_the_report_of_a_member(load):
+def test_a_command_on_which_the_check_of_clocks_crashes_is_refused(load, monkeypatch):
+    monkeypatch.setattr(start, "find_causes", lambda *_: 1 / 0)
+    text = "\n".join(find_mistakes(load(SHOP).Shop))
+    assert "Shop.stamp() cannot be checked for clocks: ZeroDivisionError" in text
+    assert "Shop.count() changes the state" in text
+
+
+def test_a_long_refusal_has_all_mistakes_after_their_count_and_the_escape(load):
     method = "    @command\n    def now{}(self) -> float:\n        return time.time()\n"
     shop = load(TRUSTED + "".join(map(method.format, range(40)))).Shop
     with pytest.raises(ConfigError) as refusal:
         refuse_mistakes(shop)
-    text = str(refusal.value)
-    assert f"That is {text.count(' uses time.time()')} of 40.\nIf a method is right" in text
-    assert len(text) < 4000
+    summary, *mistakes = str(refusal.value).splitlines()
+    assert "40 in all. If a method is right as it is, write @command(trusted=True)" in summary
+    assert [" uses time.time()" in mistake for mistake in mistakes] == [True] * 40
+
+
+def test_clocks_are_found_in_a_class_with_too_much_code_for_the_other_check(load, monkeypatch):
+    monkeypatch.setattr(start, "_STEPS_MAX", -1)
+    (mistake,) = find_mistakes(load(SHOP).Shop)
+    assert "Shop.stamp()" in mistake
 
 
 def test_a_process_examines_a_class_once(load, monkeypatch):

@@ -55,6 +55,7 @@ VARYING = [
     "int(time.time())",
     "time.strftime('%Y')",
     "new_id()",
+    "uuid.uuid8()",
     "f'id-{uuid.uuid4().hex}'",
     "secrets.token_hex(8)",
     "random.random()",
@@ -114,6 +115,18 @@ def test_clocks_and_random_values_are_found_and_constants_are_not(load):
     assert [one for one in texts if varying(load(PLACES["field"] % one))] == VARYING
     assert varying(load(MODEL % "Field(default_factory=lambda: datetime.now())")) == []
     assert varying(load(MODEL % "Field(1, examples=[datetime.now()])")) == []
+
+
+def test_a_varying_default_is_found_behind_a_lazy_import(load):
+    module = load("lazy from datetime import date as Day\n" + PLACES["field"] % "Day.today()")
+    assert varying(module) == ["at"]
+
+
+def test_a_default_that_names_a_failing_lazy_import_is_refused_with_the_cause(load):
+    default = "[absent.now() for _ in ()] + [1]"
+    module = load("lazy import absent\n" + PLACES["field"] % default)
+    cause = VaryingDefaults().cause(module.Shop, "at", [1])
+    assert "the import of absent raises ModuleNotFoundError" in cause
 
 
 async def order(module, directory, *, takes_snapshot=False):

@@ -1,9 +1,10 @@
 """Find ordinary mistakes in the source of commands and queries, before a member applies anything.
 
-`start` refuses a class for what two checks find. `determinism` follows clocks and random sources.
-`changes` finds a command that can raise after a change, and a query that changes the state. Both
-get their source from `functions`, and run no code of the application.
+`start` refuses a class for what two checks find. `determinism` finds the clocks and random sources
+that a command names. `changes` finds a command that can raise after a change, and a query that
+changes the state. Both get their source from `functions`. They run the imports that the checked
+code would run, and no other code of the application.
 
-A miss is better than a false alarm, which would keep a right program from starting. So whatever
-the source does not show counts as right, as with a table of functions or inside a library.
+The rule for clocks is plain, and refuses even a harmless use. `changes` guesses, so there a miss is
+better than a false alarm.
 """

@@ -1,6 +1,6 @@
-"""Find the commands that take a value from a clock or a random source.
+"""Find the clocks and random sources that a command names, itself or in the code that it names.
 
-`flow` reads the source of a command and of the application's helpers, with the `arguments` that its
-annotations allow. It names a call only if its value reaches what members compare: the state, a
-task, the result, or whether the command raises. So a command may log how long it took.
+The check follows no value, so it cannot lose one. `search` goes from function to function. `uses`
+lists the names in one function, except those that only serve a logger, and `objects` finds what
+they stand for. `constructors` knows what a class runs when it is called, and `sources` the clocks.
 """

@@ -1,0 +1,181 @@
+"""Search a command, and the application's code that it names, for clocks and random sources."""
+
+import ast
+from collections import deque
+from collections.abc import Collection
+from types import FunctionType
+from typing import Any, Final, NamedTuple
+
+from rafthttp.state.checks.determinism.constructors import BUILDERS, list_hooks, list_passed
+from rafthttp.state.checks.determinism.objects import (
+    Bound,
+    Instance,
+    Objects,
+    attribute_of,
+    class_of,
+    unpack,
+)
+from rafthttp.state.checks.determinism.sources import advice_for
+from rafthttp.state.checks.determinism.uses import Use, list_uses
+from rafthttp.state.checks.factories import factories_of
+from rafthttp.state.checks.functions import Functions
+from rafthttp.state.encoding.methods import Method
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.source.names import UNKNOWN, is_class, is_module
+
+_UNNAMED_METHODS: Final = ("__call__", "__enter__", "__exit__", "__iter__", "__next__")
+"""Code runs these methods of an object without naming them."""
+_OF_CONTAINERS: Final = frozenset({*dir(list), *dir(dict), *dir(str), *dir(deque)})
+
+
+class Cause(NamedTuple):
+    """A use of a clock or a random source, and what to write in its place."""
+
+    text: str
+    place: str
+    advice: str
+
+
+class _Origin(NamedTuple):
+    """The expression that names an object. `kind` and `field` are those of a default factory."""
+
+    text: str
+    place: str
+    kind: type | None = None
+    field: str = ""
+
+    def describe(self, advice: str) -> Cause:
+        if self.kind is None:
+            return Cause(self.text, self.place, advice)
+        name = self.kind.__name__
+        if keywords := factories_of(self.kind)[self.field].keywords:
+            advice = f"pass {keywords[0]}= to {name}, and {advice}"
+        text = f"{self.text} through the default_factory of {name}.{self.field}"
+        return Cause(text, self.place, advice)
+
+
+def find_causes(machine: type[StateMachine], method: Method, functions: Functions) -> list[Cause]:
+    """Return the clocks and random sources that a command names, itself or through other code."""
+    return _Search(machine, functions).run(method)
+
+
+class _Search:
+    """The search for one command.
+
+    If the source does not show the class of an object, its attribute stands for each method with
+    that name: in the classes of the state, and in those whose objects the command has named.
+    """
+
+    def __init__(self, machine: type[StateMachine], functions: Functions) -> None:
+        self._machine = machine
+        self._functions = functions
+        self._causes: list[Cause] = []
+        self._waiting = deque[tuple[Objects, _Origin]]()
+        self._seen: set[tuple[FunctionType, type]] = set()
+        self._seen_factories: set[tuple[type, str, str]] = set()
+        self._classes = list(machine._define().table.names)
+        self._attributes: dict[str, _Origin] = {}
+
+    def run(self, method: Method) -> list[Cause]:
+        self._name(Bound(method.signature.decorated, Instance(self._machine)), _Origin("", ""))
+        while self._waiting:
+            self._examine(*self._waiting.popleft())
+        return self._causes
+
+    def _examine(self, objects: Objects, caller: _Origin) -> None:
+        function = objects.function
+
+        def origin_of(text: str, line: int) -> _Origin:
+            """In a factory, the cure is at the call of the class."""
+            is_in_factory = caller.kind is not None
+            place = caller.place if is_in_factory else f"{function.file}:{line}"
+            return caller._replace(text=text, place=place)
+
+        for name, default in function.defaults.items():
+            self._name(default, origin_of(f"the default of {name}", function.definition.lineno))
+        for use in list_uses(objects):
+            self._examine_use(use, objects, origin_of(ast.unparse(use.node), use.node.lineno))
+
+    def _examine_use(self, use: Use, objects: Objects, origin: _Origin) -> None:
+        call = use.node if isinstance(use.node, ast.Call) else None
+        node = use.node if call is None else call.func
+        found = objects.find(node)
+        if isinstance(node, ast.Attribute):
+            holder = objects.find(node.value)
+            if call is not None and node.attr in BUILDERS and is_class(holder):
+                found = holder
+            elif found is UNKNOWN and not _is_namespace(holder):
+                self._add_attribute(node.attr, origin)
+        if call is None:
+            is_source = advice_for(found, None) is not None  # the attribute has been judged
+            if use.role == "value" or not (_is_namespace(found) or is_source):
+                self._name(found, origin)
+            return
+        count = len(call.args) + len(call.keywords)
+        if is_class(found) and advice_for(found, count) is None:
+            passed = list_passed(found, call, objects) if factories_of(found) else ()
+            self._build(found, passed, origin)
+        else:
+            self._name(found, origin, count)
+
+    def _name(self, value: Any, origin: _Origin, argument_count: int | None = None) -> None:
+        """Judge an object that the code names, and all that the object wraps or holds."""
+        for bound in unpack(value):
+            member = bound.member
+            if advice := advice_for(member, argument_count):
+                text = origin.text or f"{getattr(member, '__qualname__', 'a function')}()"
+                self._causes.append(origin._replace(text=text).describe(advice))
+                return
+            if type(member) is FunctionType:
+                self._add_function(member, bound.first, origin)
+            elif is_class(member):
+                self._build(member, (), origin)
+            else:
+                self._add_object(member, origin)
+
+    def _add_function(self, function: FunctionType, first: Any, origin: _Origin) -> None:
+        if (function, class_of(first)) not in self._seen:
+            self._seen.add((function, class_of(first)))
+            for source in self._functions.read_each(function):
+                self._waiting.append((Objects(source, first), origin))
+
+    def _build(self, kind: type, passed: Collection[str], origin: _Origin) -> None:
+        """Judge what a call of a class runs, with the factories of the fields that it lacks."""
+        self._add_object(Instance(kind), origin)
+        for hook in list_hooks(kind):
+            self._name(hook, origin)
+        for field, factory in factories_of(kind).items():
+            key = (kind, field, origin.place)
+            if key not in self._seen_factories and set(factory.keywords).isdisjoint(passed):
+                self._seen_factories.add(key)
+                self._name(factory.function, _Origin("", origin.place, kind, field), 0)
+
+    def _add_object(self, value: Any, origin: _Origin) -> None:
+        """Note that an object may get into any variable."""
+        kind = class_of(value)
+        if kind in self._classes or not self._functions.has_class(kind):
+            return
+        self._classes.append(kind)
+        for name in _UNNAMED_METHODS:
+            self._name(attribute_of(value, name), origin)
+        for name, named_at in list(self._attributes.items()):
+            self._name_method(kind, name, named_at)
+
+    def _add_attribute(self, name: str, origin: _Origin) -> None:
+        """Note that the code takes an attribute from an object of an unknown class."""
+        if name not in self._attributes:
+            self._attributes[name] = origin
+            for kind in list(self._classes):
+                self._name_method(kind, name, origin)
+
+    def _name_method(self, kind: type, name: str, origin: _Origin) -> None:
+        # A query may read the clock, and often has the name of a dictionary's method.
+        if kind is not self._machine or name not in _OF_CONTAINERS:
+            method = attribute_of(Instance(kind), name)
+            if type(method) in (Bound, FunctionType):
+                self._name(method, origin)
+
+
+def _is_namespace(value: Any) -> bool:
+    """Return whether naming a value before a dot names only the attribute after the dot."""
+    return is_module(value) or is_class(value) or type(value) is Instance

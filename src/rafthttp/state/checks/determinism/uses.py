@@ -1,0 +1,117 @@
+"""List the names that a function uses, except for those that only serve a logger."""
+
+import ast
+import logging
+import time
+import typing
+from collections.abc import Iterator
+from typing import Final, Literal, NamedTuple
+
+from rafthttp.state.checks.determinism.objects import Objects, class_of
+
+_LOG_METHODS: Final = frozenset(
+    {"debug", "info", "warning", "warn", "error", "exception", "critical", "log"}
+)
+_LOG_PACKAGES: Final = ("structlog", "loguru")
+_NEVER_RUN: Final = ("annotation", "returns", "type_params")
+"""These fields of a node have annotations."""
+
+type Role = Literal["value", "holder", "type"]
+"""How an expression is used: as any value, before a dot, or to test the class of an object."""
+
+
+class Use(NamedTuple):
+    """A name, an attribute or a call."""
+
+    node: ast.Name | ast.Attribute | ast.Call
+    role: Role
+
+
+def list_uses(objects: Objects) -> list[Use]:
+    """Return the uses in the body of a function, in the order of its source."""
+    body = objects.function.definition.body
+    statements: list[ast.AST] = [*body] if isinstance(body, list) else [body]
+    uses = list(_walk(statements, objects))
+    stopwatches = _find_stopwatches(uses, objects)
+    return [use for use in uses if use.node not in stopwatches]
+
+
+def _walk(nodes: list[ast.AST], objects: Objects) -> Iterator[Use]:
+    waiting: list[tuple[ast.AST, Role]] = [(node, "value") for node in reversed(nodes)]
+    while waiting:
+        node, role = waiting.pop()
+        if isinstance(node, ast.Call) and _is_logging(node, objects):
+            # `:=` takes a value out of the arguments.
+            parts = [one for one in ast.walk(node) if isinstance(one, ast.NamedExpr)]
+            waiting += [(part, "value") for part in parts]
+            continue
+        match node:
+            case ast.Name(ctx=ast.Load()) | ast.Attribute() | ast.Call():
+                yield Use(node, role)
+        waiting += reversed(_list_parts(node, role, objects))
+
+
+def _list_parts(node: ast.AST, role: Role, objects: Objects) -> list[tuple[ast.AST, Role]]:
+    match node:
+        case ast.Attribute():
+            return [(node.value, "holder")]
+        case ast.Call():
+            return _list_parts_of_call(node, objects)
+        case ast.MatchClass():
+            return [(one, "type") for one in ast.iter_child_nodes(node)]
+        case ast.Compare():
+            return [(one, "type") for one in (node.left, *node.comparators)]
+        case ast.Subscript():
+            return [(node.value, role), (node.slice, "type")]
+    is_union = role == "type" and isinstance(node, ast.Tuple | ast.BinOp)
+    return [
+        (part, "type" if is_union else "value")
+        for field, value in ast.iter_fields(node)
+        if field not in _NEVER_RUN
+        for part in (value if isinstance(value, list) else [value])
+        if isinstance(part, ast.AST)
+    ]
+
+
+def _list_parts_of_call(call: ast.Call, objects: Objects) -> list[tuple[ast.AST, Role]]:
+    """Leave out the name of the function, for which the call itself stands."""
+    parts: list[tuple[ast.AST, Role]] = [(call.func, "holder")]
+    if isinstance(call.func, ast.Name | ast.Attribute):
+        parts = _list_parts(call.func, "holder", objects)
+    callee = objects.find(call.func)
+    takes_types = any(callee is one for one in (isinstance, issubclass, type, super, typing.cast))
+    role: Role = "type" if takes_types else "value"
+    return parts + [(argument, role) for argument in (*call.args, *call.keywords)]
+
+
+def _is_logging(call: ast.Call, objects: Objects) -> bool:
+    if not isinstance(call.func, ast.Attribute) or call.func.attr not in _LOG_METHODS:
+        return False
+    holder = objects.find(call.func.value)
+    kind = class_of(holder)
+    return (
+        holder is logging
+        or issubclass(kind, logging.Logger | logging.LoggerAdapter)
+        or kind.__module__.partition(".")[0] in _LOG_PACKAGES
+    )
+
+
+def _find_stopwatches(uses: list[Use], objects: Objects) -> set[ast.AST]:
+    """Return each call in `began = perf_counter()` whose variable only loggers read."""
+    nodes = objects.function.nodes
+    escaping = {use.node.id for use in uses if isinstance(use.node, ast.Name)}
+    for node in nodes:
+        if isinstance(node, ast.Global | ast.Nonlocal):
+            escaping.update(node.names)
+    calls = {use.node for use in uses}
+    found: set[ast.AST] = set()
+    for node in nodes:
+        match node:
+            case (
+                ast.Assign(targets=[ast.Name(id=name)], value=ast.Call() as call)
+                | ast.AnnAssign(target=ast.Name(id=name), value=ast.Call() as call)
+            ) if name not in escaping and call in calls:
+                callee = objects.find(call.func)
+                if callee is time.perf_counter or callee is time.perf_counter_ns:
+                    found.add(call)
+    return found

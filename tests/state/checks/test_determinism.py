@@ -183,6 +183,26 @@ def stamped(method):
         return method(self)
     return wrapper
 
+@functools.singledispatch
+def show(value):
+    return ""
+
+@show.register
+def _(value: str):
+    return f"{value} {time.time()}"
+
+def logged(method):
+    @functools.wraps(method)
+    def wrapper(self):
+        began = time.perf_counter()
+        method(self)
+        log.info("%f s", time.perf_counter() - began)
+    return wrapper
+
+@dataclasses.dataclass
+class StampedError(Exception):
+    at: float = dataclasses.field(default_factory=time.time)
+
 FORMATS = {"plain": [str], "stamped": [lambda name: f"{name} {time.time()}"]}
 
 def same(value):
@@ -197,6 +217,7 @@ class Base(StateMachine):
     texts: list[str]
     by_name: dict[str, str]
     text: str = ""
+    age: int = 0
     numbers: list[float]
     deck: list[int]
     tickets: dict[str, Ticket]
@@ -224,6 +245,10 @@ class Base(StateMachine):
     @stamped
     def audit(self):
         pass
+
+    @logged
+    def grow(self):
+        self.age += 1
 
     def get(self):
         return time.time()
@@ -268,6 +293,7 @@ VARYING = [
     "''.join(random.choice('abc') for _ in range(30))",
     "uuid.uuid8()",
     "read()",
+    "show(name)",
     "draw(DICE)",
     "draw(random)",
     "next(codes())",
@@ -366,6 +392,9 @@ RIGHT = [
     "self.logger.info('%s', time.time())",
     "logging.getLogger('shop').info('%s', uuid4())",
     "began = time.perf_counter()\nself.keep(name)\nlog.info('%s', time.perf_counter() - began)",
+    "self.grow()",
+    "try:\n    self.keep(name)\nexcept StampedError:\n    pass",
+    "self.objects.append(Student(**student.model_dump(mode='json')))",
     "with measured():\n    self.keep(name)",
     "self.entry.random.shuffle(self.deck)",
     "time = self.entry\nself.keep(time.time)",

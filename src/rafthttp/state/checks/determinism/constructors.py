@@ -56,7 +56,10 @@ def _list_keys(data: ast.expr, objects: Objects) -> set[str]:
             return keys
         case ast.BinOp(op=ast.BitOr()):
             return _list_keys(data.left, objects) | _list_keys(data.right, objects)
-        case ast.Call(func=ast.Attribute(value=ast.Name(id=name), attr="model_dump"), keywords=[]):
+        case ast.Call(
+            func=ast.Attribute(value=ast.Name(id=name), attr="model_dump"),
+            keywords=[] | [ast.keyword(arg="mode")],
+        ):
             return _list_fields_of_parameter(name, objects)
         case ast.Call(args=[ast.Name(id=name)]) if objects.find(data.func) is dataclasses.asdict:
             return _list_fields_of_parameter(name, objects)

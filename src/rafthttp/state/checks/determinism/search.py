@@ -71,7 +71,7 @@ class _Search:
         self._functions = functions
         self._causes: list[Cause] = []
         self._waiting = deque[tuple[Objects, _Origin]]()
-        self._seen: set[tuple[FunctionType, type]] = set()
+        self._seen: dict[FunctionType, set[type]] = {}
         self._seen_factories: set[tuple[type, str, str]] = set()
         self._classes = list(machine._define().table.names)
         self._attributes: dict[str, _Origin] = {}
@@ -134,10 +134,13 @@ class _Search:
                 self._add_object(member, origin)
 
     def _add_function(self, function: FunctionType, first: Any, origin: _Origin) -> None:
-        if (function, class_of(first)) not in self._seen:
-            self._seen.add((function, class_of(first)))
-            for source in self._functions.read_each(function):
-                self._waiting.append((Objects(source, first), origin))
+        owners = self._seen.setdefault(function, set())
+        # A decorator names its method again, without the class that is known already.
+        if class_of(first) in owners or (owners and first is UNKNOWN):
+            return
+        owners.add(class_of(first))
+        for source in self._functions.read_each(function):
+            self._waiting.append((Objects(source, first), origin))
 
     def _build(self, kind: type, passed: Collection[str], origin: _Origin) -> None:
         """Judge what a call of a class runs, with the factories of the fields that it lacks."""

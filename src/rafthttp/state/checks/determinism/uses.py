@@ -59,6 +59,8 @@ def _list_parts(node: ast.AST, role: Role, objects: Objects) -> list[tuple[ast.A
             return _list_parts_of_call(node, objects)
         case ast.MatchClass():
             return [(one, "type") for one in ast.iter_child_nodes(node)]
+        case ast.ExceptHandler(type=ast.expr() as caught):
+            return [(caught, "type"), *((statement, "value") for statement in node.body)]
         case ast.Compare():
             return [(one, "type") for one in (node.left, *node.comparators)]
         case ast.Subscript():

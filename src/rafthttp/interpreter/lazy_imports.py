@@ -1,12 +1,15 @@
-"""Carry out lazy imports before a member starts, which would otherwise load a file while it runs.
+"""Carry out lazy imports before their first use. The modules stay loaded until the process ends.
 
-That would block its event loop, and an installation may have replaced the file since the start.
-The modules stay loaded until the process ends.
+A member does that before it starts, because it would otherwise load a file while it runs. That
+would block its event loop, and an installation may have replaced the file since the start. Code
+that looks into `sys.modules` or into global names does it to see what the program would see.
 """
 
 import sys
 from contextlib import suppress
-from typing import Final
+from itertools import accumulate, chain
+from types import LazyImportType
+from typing import Any, Final
 
 _ADAPTERS: Final = {
     "AiohttpEndpoint": "aiohttp.web",
@@ -25,3 +28,46 @@ def load_lazy_imports(*module_names: str) -> None:
             if name not in _ADAPTERS or _ADAPTERS[name] in sys.modules:
                 with suppress(Exception):  # such as a missing extra; a use of the name raises it
                     getattr(module, name)
+
+
+def is_waiting(name: str) -> bool:
+    """Return whether a lazy import of this program has a dotted name that is no loaded module."""
+    return name in sys.lazy_modules and name not in sys.modules
+
+
+def import_name(name: str) -> None:
+    """Import a module, or a name in a module. This raises what the import raises."""
+    parent, _, last_name = name.rpartition(".")
+    if parent:
+        # A plain import of `a.b` would replace a function `b` of the package by the module.
+        getattr(__import__(parent, fromlist=[last_name]), last_name)
+    else:
+        __import__(name)
+
+
+def load_module_of_class(module_name: str, class_name: str) -> None:
+    """Carry out the lazy imports through which this program may name a class, as in an `except`.
+
+    They name its module or packages, or the class, perhaps in a module that only passes it on.
+    """
+    if module_name in sys.modules:
+        return
+    names = sorted(name for name in sys.lazy_modules.copy() if name.endswith(f".{class_name}"))
+    packages = accumulate(module_name.split("."), lambda package, name: f"{package}.{name}")
+    for name in chain(packages, names):
+        if module_name not in sys.modules and is_waiting(name):
+            with suppress(Exception):  # the program's own use of the name raises it
+                import_name(name)
+
+
+def resolve_global(names: Any, name: str) -> Any:
+    """Return a global variable or None, as a use of it would. This raises what its import raises.
+
+    Args:
+        names: the dictionary of a module.
+        name: of the variable.
+    """
+    value = names.get(name)
+    if type(value) is LazyImportType:
+        value = names[name] = value.resolve()
+    return value

@@ -113,12 +113,12 @@ def test_a_process_that_lacks_source_has_no_checksum(load, compiled):
 
 
 @pytest.mark.parametrize("is_loaded", [False, True])
-def test_a_lazy_import_gives_the_usual_checksum_or_none(load, is_loaded):
+def test_a_lazy_import_gives_the_usual_checksum(load, is_loaded):
     usual = load()._define().source
     shop = load("from . import texts", "lazy from . import texts")
     if is_loaded:
         importlib.import_module(shop.__module__.replace(".shop", ".texts"))
-    assert shop._define().source == (usual if is_loaded else "")
+    assert shop._define().source == usual != ""
 
 
 def test_a_lazy_import_of_a_library_keeps_the_checksum(load):

@@ -92,6 +92,16 @@ def test_an_addition_can_be_used_after_the_activation(release):
 
 
 @pytest.mark.slow
+def test_a_new_argument_rolls_without_a_pause(release):
+    new = release(block(PAGE, "price - discount")).Shop
+    members = half_deployed(release().Shop, new)
+    members.call(new.add, "bob", 4)
+    shop = finish(members)
+    members.call(new.add, "eve", 9, discount=2)
+    assert [order.price for order in shop.items] == [3, 4, 7]
+
+
+@pytest.mark.slow
 def test_renamed_parts_keep_their_values(release):
     new = release(block(PAGE, "in place of items"), without="items").Shop
     members = half_deployed(release().Shop, new)
@@ -118,7 +128,7 @@ def test_a_removed_command_works_until_the_activation(release):
 
 @pytest.mark.slow
 def test_a_changed_rule_holds_from_the_activation(release):
-    new = release(block(PAGE, "oldest = 1")).Shop
+    new = release(block(PAGE, "self.entry.version >= 2")).Shop
     members = half_deployed(release().Shop, new)
     members.call(new.add_coupon, "june")
     shop = finish(members)

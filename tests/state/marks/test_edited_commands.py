@@ -127,25 +127,7 @@ NO_EDITS = {
         ("@command\n    def place(", "@command(name='place')\n    def sell("),
         ("self.place(", "self.sell("),
     ],
-    "a removed attribute": REMOVED_ATTRIBUTE,
-    "a new argument, also of a shared helper": NEW_ARGUMENT,
-    "a new argument in a variable and in a condition": [
-        ("name: str, price: int) ->", "name: str, price: int, tip: int = 0) ->"),
-        (
-            "self.total += order.with_tax()",
-            "due = order.with_tax() + tip\n        self.total += due",
-        ),
-        (
-            "        self.orders[name] =",
-            "        if tip:\n            order.fax = ''\n        self.orders[name] =",
-        ),
-    ],
-    "a new argument of a renamed command": [
-        *NEW_ARGUMENT,
-        ("@command\n    def place(", "@command(name='place')\n    def sell("),
-        ("self.place(", "self.sell("),
-        ("order.with_tax()", "order.with_tax() - discount"),
-    ],
+    "a new argument that the command does not use": NEW_ARGUMENT[:1],
     "a new attribute": [('    fax: str = ""\n', '    fax: str = ""\n    is_paid: bool = False\n')],
     "a new command": [("    @query", "    @command\n    def pop(self) -> None: ...\n    @query")],
     "a query with the name of a method of dict": [("return self.total", "return -self.total")],
@@ -160,17 +142,12 @@ EDITS = {
     "a method in another module": (TAX, "in `with_tax`"),
     "another task": ([("enqueue(send_mail", "enqueue(order")], r"Shop.remind\(\) has"),
     "a body beside a rename": ([*RENAMED_FIELD, ("total += ", "total -= ")], r"Shop.place\(\)"),
-    "a method beside a removal": (REMOVED_ATTRIBUTE + TAX, "in `with_tax`"),
-    "a constant beside a new argument": (NEW_ARGUMENT + LIMIT, "in `LIMIT`"),
-    "a statement beside a new argument": (
-        [*NEW_ARGUMENT, ("order.with_tax()", "order.with_tax() + 1")],
-        r"Shop.place\(\)",
+    "a removed attribute": (REMOVED_ATTRIBUTE, r"Shop.place\(\)"),
+    "a new argument": (NEW_ARGUMENT, r"Shop.place\(\).*lack `discount`. Does the default keep"),
+    "a new argument of a later command": (
+        [*LIMIT, ("remind(self, name: str", "remind(self, name: str, days: int = 1")],
+        r"Shop.remind\(\).*lack `days`",
     ),
-    "a deleted statement beside a new argument": (
-        [*NEW_ARGUMENT, ('        order.fax = "none"\n', "")],
-        r"Shop.place\(\)",
-    ),
-    "a method beside a new argument": (NEW_ARGUMENT + TAX, "in `with_tax`"),
 }
 
 
@@ -280,11 +257,6 @@ FURTHER_CHANGES = {
         [(", str_max_length=4", ""), *add_to_order("model_config = {'str_max_length': 4}")],
         None,
     ),
-    "a factor in the call that loses a removed attribute": (
-        [("price=price", "price=price, fax=name")],
-        [*REMOVED_ATTRIBUTE, (", fax=name", " * 2")],
-        "place",
-    ),
     "a new hook": (AS_MODEL, add_to_order("def model_post_init(self, _): ..."), "model_post_init"),
     "a new hook of a dataclass": (
         [],
@@ -358,18 +330,7 @@ FURTHER_CHANGES = {
         None,
     ),
     "another function beside a rename": (CAPPED, [*RENAMED_FIELD, ("min(", "max(")], "place"),
-    "another function beside a new argument": (
-        CAPPED,
-        [*NEW_ARGUMENT, ("min(", "max(")],
-        "place",
-    ),
     "another text beside a rename": ([], [*RENAMED_FIELD, ('"none"', '"unknown"')], "place"),
-    "a number beside a removal": (CAPPED, [*REMOVED_ATTRIBUTE, (", 9)", ", 3)")], "place"),
-    "a removed attribute in a call": (
-        [("price=price", "price=price, fax=name")],
-        [*REMOVED_ATTRIBUTE, (", fax=name", "")],
-        None,
-    ),
     "a renamed attribute in a pattern": (
         [
             (
@@ -434,6 +395,19 @@ def test_an_edit_that_is_declared_to_do_the_same_rolls(release):
     assert (
         replay_with(release(), release(declared, ("self.price * 2", "2 * self.price"))).total == 8
     )
+
+
+@pytest.mark.parametrize("change", [NEW_ARGUMENT, REMOVED_ATTRIBUTE], ids=["argument", "removal"])
+def test_a_new_argument_or_a_removal_needs_version_and_oldest_and_no_pause(release, change):
+    declared = ("    total: int\n", "    total: int\n    version = 2\n    oldest = 1\n")
+    first, second = release(), release(declared, *change)
+    members = Members(first)
+    members.call(first.place, "ann", 4)
+    members.deploy(second)
+    members.call(second.place, "bob", 1)
+    members.activate()
+    members.call(second.place, "eve", 2)
+    assert members.first.state.total == 14
 
 
 def test_an_edit_with_nothing_to_replay_becomes_active_and_is_then_the_measure(release):

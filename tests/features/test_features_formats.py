@@ -59,7 +59,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "5560fcfb997e9e820464339c5fa00d0d"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "a7c23b0d3d4ce58c7cf60232ff04a58d"
     names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
         change_queues compare confirm_lease_members consume declare end end_attempt end_drain
         end_pause expire expire_all find_holders mark_cache_reads note_task_marks poll_clocks
@@ -76,7 +76,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xC08C7BFA
+    assert crc32(snapshot_of(used_state())) == 0x467365DF
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -14,7 +14,7 @@ from harness.state.format1_writer import encode_call
 from harness.state.typed_members import Member, Members
 from rafthttp import Log, StateMachine, Was, command
 from rafthttp.raft.types import LogType
-from rafthttp.state.encoding.fingerprints import stable_fingerprint
+from rafthttp.state.encoding.fingerprints import take_fingerprints
 from rafthttp.state.encoding.schema import FORMAT_2, schemas_in
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, encode_activation
 
@@ -120,7 +120,7 @@ def test_a_retry_has_the_stable_fingerprint_of_the_first_call(is_new_cluster):
 
     def fingerprint(*arguments):
         method, entry = encode_call(fsm, Gate.allow, arguments, {})
-        return stable_fingerprint(method, entry, fit.table, fit.active, ())
+        return take_fingerprints(method, entry, fit.table, fit.active, ()).stable
 
     rule = Rule(network="::ffff:9.9.9.0/120")
     assert fingerprint(rule, IPv6Address("::ffff:5.6.7.8")) == 974381613

@@ -38,10 +38,6 @@ class Shop(StateMachine):
     @query
     def check(self, payment: Payment, note: Any = None) -> None: ...
 
-    @command
-    def enqueue_unnamed(self) -> None:
-        self.enqueue("book", TRANSFER)
-
 
 @pytest.mark.slow
 async def test_every_caller_raises_before_it_sends():
@@ -68,8 +64,6 @@ async def test_every_caller_raises_before_it_sends():
                     await send(TRANSFER)
                 with pytest.raises(TypeError, match="in place of a secret"):
                     await send(Payment(cents=5), LOGIN)
-        with pytest.raises(TypeError, match=r"an argument of self\.enqueue cannot be kept"):
-            await node.call(Shop.enqueue_unnamed)
         assert (await node.read()).count == 0
 
 

@@ -4,7 +4,6 @@ import asyncio
 import os
 import threading
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from uuid import UUID
@@ -43,9 +42,8 @@ class Order(BaseModel):
     lines: tuple[int, ...] = ()
 
 
-@dataclass
-class Unnamed:
-    number: int
+class Unkept:
+    pass
 
 
 class Shop(StateMachine):
@@ -58,7 +56,7 @@ class Shop(StateMachine):
 
     @command
     def mistake(self) -> None:
-        self.enqueue("receipt", Unnamed(1))
+        self.enqueue("receipt", Unkept())
 
     @query(trusted=True)
     def peek(self) -> None:
@@ -492,7 +490,7 @@ def test_every_copy_has_the_same_message_also_after_a_restart():
         one.fsm.cluster.message_queues for one in (*members.members, members.replayed())
     ]
     assert others == [first, first]
-    with pytest.raises(TypeError, match=r"self\.enqueue cannot be kept.*Unnamed"):
+    with pytest.raises(TypeError, match=r"self\.enqueue cannot be kept.*Unkept"):
         members.call(Shop.mistake)
     with pytest.raises(RuntimeError, match="is for commands"):
         members.call(Shop.peek)
@@ -503,7 +501,7 @@ def test_a_unit_test_sees_what_a_command_has_enqueued():
     shop.order(ORDER)
     assert enqueued(shop) == [("receipt", (ORDER,), {"note": Decimal("1.50")})]
     shop.mistake()
-    with pytest.raises(TypeError, match="Unnamed"):
+    with pytest.raises(TypeError, match="Unkept"):
         enqueued(shop)
 
 

@@ -41,6 +41,12 @@ def test_the_order_of_imports_does_not_matter(imports):
 
 
 @pytest.mark.wide
+def test_a_handler_may_import_its_error_lazily():
+    lazy = "lazy from redis.exceptions import LockError"
+    run(lazy, "try: raise pickle.loads(pickled)", "except LockError: pass")
+
+
+@pytest.mark.wide
 def test_a_program_without_redis_py_never_loads_it():
     run(
         OURS,

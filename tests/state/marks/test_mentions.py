@@ -42,3 +42,16 @@ def test_an_attribute_is_found_only_if_the_code_names_it(function):
 
     assert "city" in names
     assert "email" not in names
+
+
+@pytest.mark.parametrize("call", ["tidy", "steps.tidy"])
+def test_a_helper_is_found_behind_a_lazy_import(call, tmp_path, monkeypatch):
+    name = f"lazy_{tmp_path.name}"
+    (tmp_path / f"{name}_helpers.py").write_text("def tidy(guest): return guest.city")
+    (tmp_path / f"{name}_steps.py").write_text(f"lazy from {name}_helpers import tidy")
+    monkeypatch.syspath_prepend(tmp_path)
+    tasks = {"__name__": "tasks"}
+    imports = f"lazy from {name}_helpers import tidy\nlazy import {name}_steps as steps"
+    exec(f"{imports}\ndef task(guest): {call}(guest)", tasks)
+
+    assert "city" in find_mentions(tasks["task"])

@@ -3,17 +3,26 @@
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
-from rafthttp import AsyncClient, MissedBroadcastsError, PausedError, StateMachine
+from harness.waiting import until
+from rafthttp import (
+    AsyncClient,
+    MissedBroadcastsError,
+    PausedError,
+    StateMachine,
+    VersionError,
+    command,
+    migration,
+)
 from rafthttp.kv.state import KeyValues
 from rafthttp.state import imported_classes
-from rafthttp.state.imported_classes import find_imported_versions
+from rafthttp.state.imported_classes import find_derived_versions, find_imported_versions
 from rafthttp.state.sessions.client_versions import UNDECLARED
 
 
 @pytest.fixture(autouse=True)
 def classes(monkeypatch):
     """Begin as a process that has imported no class."""
-    monkeypatch.setattr(imported_classes, "_oldest_by_class", noted := {})
+    monkeypatch.setattr(imported_classes, "_classes", noted := {})
     return noted
 
 
@@ -39,6 +48,62 @@ def test_a_base_counts_once_it_runs_here():
     declare("NextShop", first, version=2)
     first()
     assert find_imported_versions() == UNDECLARED
+
+
+def test_a_base_has_the_version_of_the_earliest_class_that_derives_from_it():
+    orders = declare("Orders")
+    declare("Fleet")
+    declare("Shop", orders, version=3, oldest=2)
+    assert find_derived_versions(orders) == (2, 3)
+    declare("Outlet", orders, version=2)
+    assert find_derived_versions(orders) == (2, 2)
+
+
+def declare_orders():
+    """Return a new base class with a command, as each release of a program has its own."""
+
+    class Orders(StateMachine):
+        total: int = 0
+
+        @command
+        def add(self, price: int) -> int:
+            self.total += price
+            return self.total
+
+    return Orders
+
+
+class OldShop(declare_orders()):
+    pass
+
+
+class NewShop(declare_orders()):
+    version = 2
+
+    @migration(version=2)
+    def to_mills(self):
+        self.total *= 10
+
+
+@pytest.mark.wide
+async def test_a_call_of_a_base_class_has_the_version_of_its_program(tmp_path, caplog):
+    caplog.set_level("INFO", "rafthttp.node")
+    old, new = OldShop, NewShop
+    imported_classes.note_class(new)  # as its import has done
+    async with TypedNodes(tmp_path, old, size=1) as nodes:
+        await nodes.running[0].call(old.add, 1)
+        members = [nodes.running[0].address]
+        async with AsyncClient(members, key_file=tmp_path / "secret", timeout=2) as client:
+            with pytest.raises(PausedError, match="needs version 2"):
+                await client.call(new.add, 10)
+        await nodes.stop(0)
+        caplog.clear()
+        await nodes.start(0, new)
+        await until(lambda: "the new release is active" in caplog.text, "the activation")
+        async with AsyncClient([nodes.running[0].address], key_file=tmp_path / "secret") as client:
+            assert await client.call(new.add, 10) == 20
+            with pytest.raises(VersionError, match="this client has version 1"):
+                await client.call(old.add, 1)
 
 
 @pytest.mark.slow

@@ -128,6 +128,10 @@ def test_a_field_of_the_state_is_split():
         first: str
         last: str
 
+        @command
+        def fill(self) -> None:
+            self.first, self.last = "Ann", "Lee"
+
     members = Members(Before)
     members.call(Before.fill)
     members.deploy(After)

@@ -93,9 +93,10 @@ def test_a_write_is_refused_with_its_command_and_its_part(release, statement, pl
         "self.products.append(Product(name=self.customers[0].fax))",
         "self.customers.append(Customer())",
         "self.coupons.get(text)",
+        "if self.entry.version < 2: self.customers[0].fax = text",
     ],
 )
-def test_a_read_or_the_same_name_in_another_class_passes(release, statement):
+def test_a_read_a_guarded_write_or_the_same_name_in_another_class_passes(release, statement):
     assert list_faults(Members(release(statement, 1)), release(statement, 2)) == []
 
 

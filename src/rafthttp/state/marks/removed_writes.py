@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.stale_names import list_owners, list_uses
-from rafthttp.state.source.command_code import FoundPiece
+from rafthttp.state.source.command_code import FoundPiece, last_name
 from rafthttp.state.values.annotations.names import FIELDS
 
 _ADDING: Final = frozenset(
@@ -60,7 +60,7 @@ def _explain(fit: Fit, found: FoundPiece, part: str) -> Iterator[str]:
 def _writes(found: FoundPiece, kind: type, name: str, *, on_any_object: bool) -> bool:
     """Return whether a piece gives a part a value, or puts a value into its container."""
     written: set[ast.AST] = set()
-    for node in ast.walk(found.syntax):
+    for node in _walk_unguarded(found.syntax):
         match node:
             case ast.keyword() | ast.Attribute(ctx=ast.Store()):
                 written.add(node)
@@ -69,6 +69,23 @@ def _writes(found: FoundPiece, kind: type, name: str, *, on_any_object: bool) ->
             case ast.Call(func=ast.Attribute(value=container, attr=method)) if method in _ADDING:
                 written.add(_without_subscripts(container))
     return not written.isdisjoint(list_uses(found, kind, name, on_any_object=on_any_object))
+
+
+def _walk_unguarded(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the nodes of some code, except in a branch that depends on `self.entry.version`."""
+    if isinstance(node, ast.If | ast.IfExp) and any(map(_is_version, ast.walk(node.test))):
+        return
+    yield node
+    for child in ast.iter_child_nodes(node):
+        yield from _walk_unguarded(child)
+
+
+def _is_version(node: ast.AST) -> bool:
+    return (
+        isinstance(node, ast.Attribute)
+        and node.attr == "version"
+        and last_name(node.value) == "entry"
+    )
 
 
 def _without_subscripts(node: ast.expr) -> ast.expr:

@@ -7,6 +7,7 @@ import importlib
 import random
 import sys
 import textwrap
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,6 +17,7 @@ from django.utils import timezone
 from rafthttp.legacy.imitation.patches import hold_patches, release_patches
 from rafthttp.legacy.imitation.pydantic_switches import _extend_pydantic
 from rafthttp.raft.types import Log, LogType
+from rafthttp.state.checks.determinism.sources import advice_for
 from rafthttp.state.checks.start import find_mistakes
 from rafthttp.testing.typed_replicas import Copy
 
@@ -510,6 +512,11 @@ def test_a_clock_within_a_factory_is_named_at_the_call_of_its_class(judge):
     last_line = len(Path(shop.__file__).read_text().splitlines())
     assert line.startswith(f"{shop.__file__}:{last_line}: ")
     assert " uses uuid4() through the default_factory of Student.id," in line
+
+
+def test_a_stopwatch_gets_advice_that_can_measure_a_duration():
+    assert "within the arguments of a logger" in advice_for(time.perf_counter, 0)
+    assert advice_for(time.time, 0) == "use self.entry.time"
 
 
 def test_only_a_stopwatch_for_a_logger_may_be_in_a_variable(judge):

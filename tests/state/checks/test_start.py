@@ -46,10 +46,10 @@ TRUSTED = SHOP.replace("@command", "@command(trusted=True)").replace(
     "@query", "@query(trusted=True)"
 )
 MESSAGE = """\
-the source of Shop shows mistakes that would damage its state, 4 in all. If a method is right as \
-it is, write @command(trusted=True) or @query(trusted=True). That needs no new `version`. Do the \
-same first if the stored data have calls of the command, and correct it in a later release with a \
-higher `version`.
+the source of Shop shows mistakes that would damage its state, 4 in all. Correct them. If a method \
+is right as it is, write @command(trusted=True) or @query(trusted=True), which needs no new \
+`version`. If the cluster has already run a wrong command, start once with `trusted`, and then \
+correct it in a release with a higher `version`.
 FILE:21: the command Shop.move() can raise KeyError for self.stock[target] after its change in \
 line 20, and an exception undoes nothing. Check everything first, and then change the state or \
 enqueue.

@@ -201,7 +201,8 @@ def test_a_long_refusal_has_all_mistakes_after_their_count_and_the_escape(load):
     with pytest.raises(ConfigError) as refusal:
         refuse_mistakes(shop)
     summary, *mistakes = str(refusal.value).splitlines()
-    assert "40 in all. If a method is right as it is, write @command(trusted=True)" in summary
+    assert "40 in all" in summary
+    assert "If a method is right as it is, write @command(trusted=True)" in summary
     assert [" uses time.time()" in mistake for mistake in mistakes] == [True] * 40
 
 

@@ -7,6 +7,7 @@ from functools import lru_cache
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, get_args
 
+from rafthttp.interpreter.lazy_imports import resolve_global
 from rafthttp.state.values.annotations.losses import Loss, list_fields
 
 _OF_CONSTRUCTION: Final = frozenset(
@@ -107,11 +108,10 @@ def _functions_in(user: Any) -> Iterator[FunctionType]:
 def _list_named(function: FunctionType) -> Iterator[Any]:
     """Yield the objects that a function names, also through a module, a tuple or a union."""
     names = set(_list_names(function.__code__))
-    # Unlike a subscription, `eval` resolves a name that was imported lazily.
     waiting = []
     for name in sorted(names & function.__globals__.keys()):
         with suppress(ImportError):
-            waiting.append(eval(name, function.__globals__))  # noqa: S307 - only a name
+            waiting.append(resolve_global(function.__globals__, name))
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # it has no value yet
             waiting.append(cell.cell_contents)

@@ -3,6 +3,7 @@
 The class of each archive is unchanged, except where today's rules refuse its pending marks.
 """
 
+import re
 import sqlite3
 from contextlib import closing
 from shutil import copytree
@@ -38,6 +39,7 @@ WITH_BACKUPS = find_accepted(
     "*/back_and_bare_active",
     "*/paused",
     "*/subclass*",
+    "*/forms",
 )
 WITHOUT_BACKUPS = find_accepted(
     "*/three_members", "*/pending_under_a_hold", "*/activation_in_the_log", "*/fares_*"
@@ -162,6 +164,35 @@ def test_the_backup_of_a_pause_opens_whole_with_the_edit(archive, tmp_path):
     assert check_goes_on(folder, expected) == 1
 
 
+UNREAD_EDITS = [
+    (
+        r"has a mark in the recursive alias Budget, .* active already, delete the mark",
+        ("Annotated[Decimal, Was(int, convert=to_euros, version=2)]", "Decimal"),
+    ),
+    (
+        r"has a mark in the NewType Fee, .* active already, delete the mark",
+        ("Annotated[int, Was(int, convert=abs, version=2)]", "int"),
+    ),
+    (r"the field notes of Office names 'Note', .* write Any in its", ('list["Note"]', "list[Any]")),
+    (r"has <built-in function any>, .* Write Any in its", ("dict[str, any]", "dict[str, Any]")),
+]
+"""What each refusal of annotations that 0.13 has not read says, and the edit that follows it."""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("has_data", [True, False])
+def test_the_edits_for_refused_annotations_open_each_value_as_it_was_stored(has_data, tmp_path):
+    folder, expected = open_archive("0.13/unread", tmp_path)
+    if not has_data:
+        folder.remove_data()
+    edits = {"import Annotated,": "import Annotated, Any,"}
+    for advice, (old, new) in UNREAD_EDITS:
+        assert re.search(advice, folder.read_refusal())
+        edits[old] = new
+        folder.edit("unread", edits)
+    assert check_goes_on(folder, expected) == 1
+
+
 @pytest.mark.wide
 @pytest.mark.parametrize("archive", WITH_BACKUPS)
 def test_the_backup_opens_whole(archive, tmp_path):
@@ -172,7 +203,8 @@ def test_the_backup_opens_whole(archive, tmp_path):
 
 @pytest.mark.wide
 @pytest.mark.parametrize(
-    "archive", find_archives("*/shop", "*/held_since_*", "*/migrated", "*/back_and_bare_active")
+    "archive",
+    find_archives("*/shop", "*/held_since_*", "*/migrated", "*/back_and_bare_active", "*/forms"),
 )
 def test_the_whole_log_replays_to_the_same_values(archive, tmp_path):
     folder, expected = open_archive(archive, tmp_path)

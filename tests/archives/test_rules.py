@@ -8,7 +8,9 @@ from harness.archives.packing import find_archives
 pytestmark = pytest.mark.wide
 
 
-@pytest.mark.parametrize("archive", find_archives("*/full_stores", "*/traffic", "*/shapes"))
+@pytest.mark.parametrize(
+    "archive", find_archives("*/full_stores", "*/traffic", "*/shapes", "*/forms_log")
+)
 def test_a_replay_has_the_checksums_and_contents_of_the_release(archive, tmp_path):
     folder, expected = open_archive(archive, tmp_path)
     replayed, activated = folder.run("read,finish")

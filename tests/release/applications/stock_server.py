@@ -1,0 +1,35 @@
+"""A member of `stock`."""
+
+from serving import serve
+from stock import Item, Stock
+
+from rafthttp import Node, VersionError
+
+node = Node(Stock, timeout=60)
+
+CALLS = {
+    "item": (Stock.store, [Item(1)]),
+    "plan": (Stock.plan, {"team": {"travel": 5}}, {"name": "top", "left": 2}),
+    "limit": (Stock.update, 7),
+    "sentinel": (Stock.update,),
+    "frozendict": (Stock.set_prices, frozendict(tea=2)),
+    "describe": (Stock.describe,),
+}
+
+
+async def call(name):
+    try:
+        if name == "task":
+            await node.enqueue("restock", frozendict(tea=2))
+            return "enqueued"
+        return repr(await node.call(*CALLS[name]))
+    except VersionError:
+        return "not yet"
+
+
+async def show():
+    stock = await node.read()
+    return repr([stock.rows, stock.shelves, stock.budget, stock.limit, stock.prices])
+
+
+serve(node, call, show)

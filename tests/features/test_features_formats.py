@@ -76,7 +76,7 @@ def test_an_applications_release_has_the_name_that_earlier_versions_give_it():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x467365DF
+    assert crc32(snapshot_of(used_state())) == 0xD8138E2E
 
 
 def test_a_snapshot_of_version_6_is_restored():

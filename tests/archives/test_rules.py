@@ -9,7 +9,8 @@ pytestmark = pytest.mark.wide
 
 
 @pytest.mark.parametrize(
-    "archive", find_archives("*/full_stores", "*/traffic", "*/shapes", "*/forms_log")
+    "archive",
+    find_archives("*/full_stores", "*/traffic", "*/shapes", "*/forms_log", "0.13/inner_keys_*"),
 )
 def test_a_replay_has_the_checksums_and_contents_of_the_release(archive, tmp_path):
     folder, expected = open_archive(archive, tmp_path)

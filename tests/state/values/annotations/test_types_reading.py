@@ -128,6 +128,13 @@ def test_a_class_may_name_itself_with_ever_longer_arguments():
     assert members.first.restarted().state.values == [Growing(Growing(None))]
 
 
+def test_the_inner_levels_of_a_recursive_alias_are_converted_like_the_first():
+    store = store_of(Tree[float])
+    members = Members(store)
+    members.call(store.put, [1, (2, [3])])
+    assert repr(members.first.state.values) == "[[1.0, [2.0, [3.0]]]]"
+
+
 def test_a_value_of_a_recursive_alias_may_contain_itself():
     store = store_of(Budget)
     members = Members(store)

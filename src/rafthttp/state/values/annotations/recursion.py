@@ -36,6 +36,10 @@ class AgainKind(Kind):
         self.is_used = False
         self.was_unread = True
 
+    def is_recursive(self) -> bool:
+        """Return True."""
+        return True
+
     def is_alternative_of(self, kind: Kind) -> bool:
         """Return whether a kind has this one outside of any container or class."""
         if isinstance(kind, UnionKind | LimitedKind):

@@ -33,6 +33,7 @@ def shown(value, *, is_raw=True):
         [User(token="made-up") for _ in range(20)],
         User(api_key="made-up"),
         {"password": ["made-up"]},
+        frozendict(user="ann", password="made-up"),
         {b"Authorization": "made-up"},
         {("ann", "token"): "made-up"},
         {pydantic.SecretStr("made-up"): 1},
@@ -52,6 +53,16 @@ def test_a_secret_is_only_shown_on_request(value):
     masked = json.dumps(shown(value, is_raw=False))
     assert "made-up" not in masked
     assert "***" in masked
+
+
+def test_a_frozendict_is_an_object_and_a_sentinel_is_its_name():
+    unset = sentinel("UNSET")
+
+    class Limits(StateMachine):
+        limits: frozendict[str, int | unset]
+
+    member = member_with(Limits, limits=frozendict(b=1, a=unset))
+    assert dumped(member) == {"limits": {"b": 1, "a": "UNSET"}}
 
 
 def test_bytes_that_are_no_text_are_masked_if_they_have_a_secret():

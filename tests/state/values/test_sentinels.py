@@ -1,11 +1,12 @@
 """A sentinel is kept like the member of an enum."""
 
+import asyncio
 from dataclasses import dataclass
 
 import pytest
 
 from harness.state.typed_members import Members, whole_checksum
-from rafthttp import StateMachine, VersionError, command
+from rafthttp import Node, StateMachine, VersionError, command
 from rafthttp.raft.errors import ReplicaFailedError
 
 KEEP = sentinel("KEEP")
@@ -48,6 +49,21 @@ def test_any_other_value_is_refused(value):
     account = account_of(int | KEEP)
     with pytest.raises(TypeError, match=r"Expected `int \| KEEP`"):
         Members(account).call(account.update, value)
+
+
+@pytest.mark.slow
+async def test_a_task_gets_it_from_a_caller_and_by_its_name():
+    node = Node(account_of(int | KEEP))
+    received = asyncio.Queue()
+
+    @node.task
+    async def notify(limit: int | KEEP) -> None:
+        received.put_nowait(limit)
+
+    async with node:
+        await node.enqueue(notify, KEEP)
+        await node.enqueue("notify", KEEP)
+        assert [await received.get(), await received.get()] == [KEEP, KEEP]
 
 
 def test_copies_with_other_sentinels_have_other_checksums():

@@ -7,7 +7,7 @@ from typing import Annotated, Any, TypedDict
 import pytest
 
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, VersionError, Was, command
+from rafthttp import Node, StateMachine, VersionError, Was, command
 from rafthttp.state.builtin.versions import READ_ANNOTATIONS_SINCE
 from rafthttp.state.views.copies import copy_of
 
@@ -58,6 +58,15 @@ def test_a_conversion_loses_none_of_its_keys():
     store = store_of(Order)
     with pytest.raises(TypeError, match="a frozendict would lose address as a Order"):
         Members(store).call(store.put, frozendict(count=1, address="here"))
+
+
+async def test_a_reader_gets_its_own_copy_of_an_item():
+    store = store_of(frozendict[str, list[int]])
+    async with Node(store) as node:
+        await node.call(store.put, frozendict(a=[1]))
+        taken = (await node.read()).values[0]["a"]
+        taken.append(2)
+        assert (await node.read()).values[0].get("a") == [1]
 
 
 @dataclass(frozen=True)

@@ -65,6 +65,7 @@ DSN = PostgresDsn(f"postgres://ada:{HIDDEN}@db/a")  # its class depends on pydan
         ({SecretStr(HIDDEN): 1}, "{***: 1}"),
         (deque([(1, Box([SecretStr(HIDDEN)]))]), "deque[(1, Box(v=[***]))]"),
         (OrderedDict(apiKey=HIDDEN, author="ada"), "OrderedDict{'apiKey': ***, 'author': 'ada'}"),
+        (frozendict(apiKey=HIDDEN, author="ada"), "frozendict{'apiKey': ***, 'author': 'ada'}"),
         (Login("ada", HIDDEN), "Login(user='ada', password=***)"),
         (DSN, f"{type(DSN).__name__}('postgres://ada:***@db/a')"),
         ([(b"authorization", f"Bearer {HIDDEN}".encode())], "[(b'authorization', ***)]"),

@@ -83,6 +83,10 @@ type Unknown = list["Missing"]  # noqa: F821 - as if only a type checker importe
 Money = Annotated[Decimal, Was(int, convert=Decimal)]
 
 
+class Wallet(BaseModel):
+    _coins: Tree[Money]
+
+
 def store_of(annotation, number=1):
     class Store(StateMachine):
         version = number
@@ -169,6 +173,9 @@ def test_a_command_that_never_returns_and_a_bare_final_are_accepted():
         (Circle, "Circle, which is its own alternative"),
         (tuple[*tuple[int, ...], *tuple[str, ...]], "two parts of any length"),
         (tuple[*list[int]], "which is no plain tuple"),
+        (dict[str], "a wrong number of types"),
+        (list[int, str], "a wrong number of types"),
+        (tuple[int, ..., str], "a wrong number of types"),
         (Sets, "has a set.* That is in the default of T"),
     ],
 )
@@ -187,6 +194,7 @@ def test_an_annotation_that_is_not_understood_is_refused_with_an_edit(annotation
         (TypeVar("T", default=Money), "the default of T"),
         (tuple[str, *tuple[Money, ...]], "an unpacked tuple"),
         (TypedDict("Prices", {}, extra_items=Money), "extra_items"),
+        (Wallet, "the recursive alias Tree"),
         (Secret[Money], "an argument of Secret"),
     ],
 )

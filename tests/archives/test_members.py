@@ -166,15 +166,18 @@ def test_the_backup_of_a_pause_opens_whole_with_the_edit(archive, tmp_path):
 
 UNREAD_EDITS = [
     (
-        r"has a mark in the recursive alias Budget, .* active already, delete the mark",
-        ("Annotated[Decimal, Was(int, convert=to_euros, version=2)]", "Decimal"),
+        r"has a mark in the recursive alias Budget, .* delete the mark, .* as migrated=",
+        {
+            "Annotated[Decimal, Was(int, convert=to_euros, version=2)]": "Decimal",
+            "Office(StateMachine)": "Office(StateMachine, migrated=2)",
+        },
     ),
     (
         r"has a mark in the NewType Fee, .* active already, delete the mark",
-        ("Annotated[int, Was(int, convert=abs, version=2)]", "int"),
+        {"Annotated[int, Was(int, convert=abs, version=2)]": "int"},
     ),
-    (r"the field notes of Office names 'Note', .* write Any in its", ('list["Note"]', "list[Any]")),
-    (r"has <built-in function any>, .* Write Any in its", ("dict[str, any]", "dict[str, Any]")),
+    (r"the field notes of Office names 'Note', .* write Any in its", {'list["Note"]': "list[Any]"}),
+    (r"has <built-in function any>, .* Write Any in its", {"dict[str, any]": "dict[str, Any]"}),
 ]
 """What each refusal of annotations that 0.13 has not read says, and the edit that follows it."""
 
@@ -186,9 +189,9 @@ def test_the_edits_for_refused_annotations_open_each_value_as_it_was_stored(has_
     if not has_data:
         folder.remove_data()
     edits = {"import Annotated,": "import Annotated, Any,"}
-    for advice, (old, new) in UNREAD_EDITS:
+    for advice, edit in UNREAD_EDITS:
         assert re.search(advice, folder.read_refusal())
-        edits[old] = new
+        edits |= edit
         folder.edit("unread", edits)
     assert check_goes_on(folder, expected) == 1
 

@@ -4,9 +4,10 @@ import inspect
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, Final, get_args
 
+from rafthttp.interpreter.bytecode import list_names_and_texts
 from rafthttp.state.values.annotations.losses import Loss, list_fields
 
 _OF_CONSTRUCTION: Final = frozenset(
@@ -106,7 +107,7 @@ def _functions_in(user: Any) -> Iterator[FunctionType]:
 
 def _list_named(function: FunctionType) -> Iterator[Any]:
     """Yield the objects that a function names, also through a module, a tuple or a union."""
-    names = set(_list_names(function.__code__))
+    names = set(list_names_and_texts(function.__code__))
     # Unlike a subscription, `eval` resolves a name that was imported lazily.
     waiting = []
     for name in sorted(names & function.__globals__.keys()):
@@ -127,10 +128,3 @@ def _list_named(function: FunctionType) -> Iterator[Any]:
             waiting += [one for one in value if isinstance(one, type)]
         else:
             waiting += get_args(value)
-
-
-def _list_names(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _list_names(constant)

@@ -6,9 +6,9 @@ import inspect
 from contextlib import suppress
 from typing import Any, Final
 
-from rafthttp.state.checks.annotations import field_hints
 from rafthttp.state.checks.determinism.objects import Bound, Instance, Objects, attribute_of
 from rafthttp.state.source.names import is_class
+from rafthttp.state.values.annotations.declared import list_fields
 
 BUILDERS: Final = ("model_validate", "model_validate_json", "model_construct")
 """These methods of a pydantic model build an object, as a call of its class does."""
@@ -73,5 +73,5 @@ def _list_fields_of_parameter(name: str, objects: Objects) -> set[str]:
     for node in function.nodes:
         if isinstance(node, ast.arg) and node.arg == name:
             kind = objects.find(node.annotation)
-            return set(field_hints(kind)) if is_class(kind) else set()
+            return set(list_fields(kind)) if is_class(kind) else set()
     return set()

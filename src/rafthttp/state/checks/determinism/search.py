@@ -17,11 +17,11 @@ from rafthttp.state.checks.determinism.objects import (
 )
 from rafthttp.state.checks.determinism.sources import advice_for
 from rafthttp.state.checks.determinism.uses import Use, list_uses
-from rafthttp.state.checks.factories import factories_of
 from rafthttp.state.checks.functions import Functions
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.source.names import UNKNOWN, is_class, is_module
+from rafthttp.state.values.annotations.declared import list_fields
 
 _UNNAMED_METHODS: Final = ("__call__", "__enter__", "__exit__", "__iter__", "__next__")
 """Code runs these methods of an object without naming them."""
@@ -48,7 +48,7 @@ class _Origin(NamedTuple):
         if self.kind is None:
             return Cause(self.text, self.place, advice)
         name = self.kind.__name__
-        if keywords := factories_of(self.kind)[self.field].keywords:
+        if keywords := list_fields(self.kind)[self.field].keywords:
             advice = f"pass {keywords[0]}= to {name}, and {advice}"
         text = f"{self.text} through the default_factory of {name}.{self.field}"
         return Cause(text, self.place, advice)
@@ -113,7 +113,8 @@ class _Search:
             return
         count = len(call.args) + len(call.keywords)
         if is_class(found) and advice_for(found, count) is None:
-            passed = list_passed(found, call, objects) if factories_of(found) else ()
+            has_factory = any(field.factory for field in list_fields(found).values())
+            passed = list_passed(found, call, objects) if has_factory else ()
             self._build(found, passed, origin)
         else:
             self._name(found, origin, count)
@@ -147,11 +148,11 @@ class _Search:
         self._add_object(Instance(kind), origin)
         for hook in list_hooks(kind):
             self._name(hook, origin)
-        for field, factory in factories_of(kind).items():
-            key = (kind, field, origin.place)
-            if key not in self._seen_factories and set(factory.keywords).isdisjoint(passed):
+        for name, field in list_fields(kind).items():
+            key = (kind, name, origin.place)
+            if key not in self._seen_factories and set(field.keywords).isdisjoint(passed):
                 self._seen_factories.add(key)
-                self._name(factory.function, _Origin("", origin.place, kind, field), 0)
+                self._name(field.factory, _Origin("", origin.place, kind, name), 0)
 
     def _add_object(self, value: Any, origin: _Origin) -> None:
         """Note that an object may get into any variable."""

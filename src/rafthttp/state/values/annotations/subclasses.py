@@ -9,7 +9,8 @@ from typing import Any, Final, get_args
 
 from rafthttp.interpreter.bytecode import list_names_and_texts
 from rafthttp.interpreter.lazy_imports import resolve_global
-from rafthttp.state.values.annotations.losses import Loss, list_fields
+from rafthttp.state.values.annotations.declared import list_fields
+from rafthttp.state.values.annotations.losses import Loss
 
 _OF_CONSTRUCTION: Final = frozenset(
     {"__init__", "__new__", "__init_subclass__", "__post_init__", "__attrs_post_init__"}

@@ -15,7 +15,7 @@ from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of, sp
 from harness.state.typed_members import Member, Members
 from rafthttp import Removed, StateMachine, Was, command, migration
 from rafthttp.raft.errors import ReplicaFailedError
-from rafthttp.state.marks.conversions import ShapeError
+from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 EUROS = Decimal("12.5")
@@ -214,7 +214,7 @@ def test_a_refused_value_of_a_merge_has_advice_that_needs_no_converter():
             self.value.name = self.value.first + self.value.last
 
     fit = deployed(earlier_person, earlier_person(), Shop).first.fsm.rules.of[""].fit
-    conversions = fit.conversions({Person: ["first"]})
+    conversions = Conversions([fit.definition.types], {Person: ["first"]}, None)
     # Only the migration knows how `first` gets into `name`, so a lone value cannot be converted.
     with pytest.raises(ShapeError, match="a merge: then tasks must read both shapes"):
         conversions.to_present("", fit.definition.fields, {"value": Person(first="Ann")})

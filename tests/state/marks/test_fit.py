@@ -300,18 +300,18 @@ def test_an_int_does_not_pass_for_the_float_that_has_replaced_it():
     assert members.first.state.prices == [2.5]
 
 
-def test_the_keyword_migrated_stays_that_of_a_mixin_which_takes_it():
+def test_a_mixin_that_takes_any_keyword_does_not_hide_migrated():
     seen = {}
 
     class Registered:
         def __init_subclass__(cls, **options):
             seen.update(options)
 
-    class Shop(StateMachine, Registered, migrated="yes"):
-        count: int = 0
+    class Shop(StateMachine, Registered, migrated=2, label="shop"):
+        version = 2
 
-    assert seen == {"migrated": "yes"}
-    assert Members(Shop).first.state.count == 0
+    assert seen == {"label": "shop"}
+    assert Shop._define().migrations.deleted_version == 2
 
 
 def test_a_typed_dictionary_may_have_an_empty_key():

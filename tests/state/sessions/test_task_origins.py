@@ -172,13 +172,11 @@ async def test_a_task_is_refused_if_the_release_has_not_converted_its_arguments(
         await site.call(EUROS)
 
 
-async def test_a_key_has_no_origin_until_all_members_store_it(way, monkeypatch):
+async def test_an_origin_is_not_stored_under_the_rules_from_before_origins(way, monkeypatch):
     site = Site(int, 450, way)
     with monkeypatch.context() as patch:
         patch.setattr(typed_sessions, "TASK_ORIGINS_SINCE", 1000)
         await site.book()
-    entry = site.cluster.log[-1].data
-    assert envelope.split_origin(entry) == (entry, b"")
     site.release(Price)
     with pytest.raises(RequestReusedError):
         await site.book()

@@ -2,14 +2,13 @@
 
 A member does that before it starts, because it would otherwise load a file while it runs. That
 would block its event loop, and an installation may have replaced the file since the start. Code
-that looks into `sys.modules` or into global names does it to see what the program would see.
+that looks into `sys.modules` does it to see what the program would see.
 """
 
 import sys
 from contextlib import suppress
 from itertools import accumulate, chain
-from types import LazyImportType
-from typing import Any, Final
+from typing import Final
 
 _ADAPTERS: Final = {
     "AiohttpEndpoint": "aiohttp.web",
@@ -58,16 +57,3 @@ def load_module_of_class(module_name: str, class_name: str) -> None:
         if module_name not in sys.modules and is_waiting(name):
             with suppress(Exception):  # the program's own use of the name raises it
                 import_name(name)
-
-
-def resolve_global(names: Any, name: str) -> Any:
-    """Return a global variable or None, as a use of it would. This raises what its import raises.
-
-    Args:
-        names: the dictionary of a module.
-        name: of the variable.
-    """
-    value = names.get(name)
-    if type(value) is LazyImportType:
-        value = names[name] = value.resolve()
-    return value

@@ -100,6 +100,26 @@ def test_a_task_must_name_an_attribute_that_a_migration_moves():
         read(members, reads_new, body)
 
 
+def test_a_lazy_import_that_fails_refuses_a_task_only_if_an_attribute_has_moved():
+    helpers = {"__name__": "helpers"}
+    exec("lazy import absent\ndef send(order): absent.send(order)", helpers)
+    send = helpers["send"]
+    dropped = make_dataclass(int, name=Annotated[str, Removed()])
+    moved = make_dataclass(int, first=str, name=Annotated[str, Removed(into="first")])
+
+    def takes_dropped(order: dropped):
+        send(order)
+
+    def takes_moved(order: moved):
+        send(order)
+
+    members = Members(shop_of(int))
+    body = write_body([make_dataclass(int, name=str)(1, "Ann")], {})
+    assert read(members, takes_dropped, body)[0].price == 1
+    with pytest.raises(EarlierTypeError, match=r"reads Order\.name, because the import of absent"):
+        read(members, takes_moved, body)
+
+
 def test_the_parameters_of_a_task_are_converted():
     def remind(prices: list[Price], name: Name = "", first: str = "", last: str = ""): ...
 

@@ -7,13 +7,15 @@ ordinary import would have given it. Libraries stay unloaded, because their sour
 import ast
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from importlib.util import find_spec, resolve_name
 from types import LazyImportType
+from typing import Any
 
-from rafthttp.interpreter.lazy_imports import import_name, is_waiting, resolve_global
+from rafthttp.interpreter.lazy_imports import is_waiting
 from rafthttp.state.source.files import Namespace, find_module, is_of_application
-from rafthttp.state.source.scopes import NoSourceError, Scope, imported_name
+from rafthttp.state.source.names import find_name, load_name
+from rafthttp.state.source.scopes import Scope, imported_name
 
 
 class ImportNeededError(Exception):
@@ -21,7 +23,7 @@ class ImportNeededError(Exception):
 
 
 class LazyNames:
-    """Loads lazy names. Each method raises `NoSourceError` if an import fails.
+    """Chooses the lazy names that a checksum needs. A method may raise `UnresolvedNameError`.
 
     Args:
         machine: the class of the application's state machine.
@@ -32,20 +34,21 @@ class LazyNames:
         self._machine = machine
         self._may_import = may_import
 
-    def load_global(self, scope: Scope, name: str) -> None:
-        """Carry out the imports that give a name its value in the scope of a module."""
+    def load_global(self, scope: Scope, name: str) -> Any:
+        """Carry out the imports that give a name its value in a module, and return that value."""
+        value = scope.module.get(name)
         for module_name in _list_imported_modules(scope, name):
             self.load_module(module_name)
-            is_lazy = type(scope.module.get(name)) is LazyImportType
-            if is_lazy and self._is_of_application(module_name):
-                with self._importing():
-                    resolve_global(scope.module, name)
+            if type(value) is LazyImportType and self._is_of_application(module_name):
+                self._check_may_import()
+                value = find_name(scope.module, name)
+        return value
 
     def load_module(self, name: str) -> None:
         """Load a module if a lazy import names it."""
         if is_waiting(name) and self._is_of_application(name):
-            with self._importing():
-                import_name(name)
+            self._check_may_import()
+            load_name(name)
 
     def _is_of_application(self, name: str) -> bool:
         package = name.partition(".")[0]
@@ -54,14 +57,9 @@ class LazyNames:
             module = {"__name__": package, "__file__": spec.origin}
         return is_of_application(module, self._machine)
 
-    @contextmanager
-    def _importing(self) -> Iterator[None]:
+    def _check_may_import(self) -> None:
         if not self._may_import:
             raise ImportNeededError
-        try:
-            yield
-        except Exception as error:  # a module may raise anything
-            raise NoSourceError(f"a lazy import has raised {error!r}") from error
 
 
 def _list_imported_modules(scope: Scope, name: str) -> Iterator[str]:

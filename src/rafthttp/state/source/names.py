@@ -7,17 +7,21 @@ names that the checked code uses, as that code would. It runs no other code of t
 import ast
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property, partial, partialmethod
 from importlib import import_module
-from types import LazyImportType, ModuleType
+from types import FunctionType, LazyImportType, MethodType, ModuleType
 from typing import Any, Final
 
+from rafthttp.interpreter.lazy_imports import import_name
 from rafthttp.state.source.files import Namespace
+from rafthttp.state.source.scopes import NoSourceError
 
 UNKNOWN: Final = object()
 """Stands for an object that the source does not show."""
 
 
-class UnresolvedNameError(Exception):
+class UnresolvedNameError(NoSourceError):
     """The import behind a name fails, so nothing is known of the code that the name stands for."""
 
 
@@ -44,6 +48,36 @@ def find_imported(
         return getattr(holder, alias.name)
 
     return _load(alias.name, run_import)
+
+
+def load_name(name: str) -> None:
+    """Import a module, or a name in a module, or raise `UnresolvedNameError`."""
+    _load(name, lambda: import_name(name))
+
+
+def closure_of(function: FunctionType) -> dict[str, Any]:
+    """Return the variables that a function takes from the functions around it."""
+    found = dict.fromkeys(function.__code__.co_freevars, UNKNOWN)
+    for name, cell in zip(list(found), function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # the variable has no value
+            found[name] = cell.cell_contents
+    return found
+
+
+def list_wrapped(value: Any) -> list[Any]:
+    """Return the objects that a wrapper may call. The list may also have None and `UNKNOWN`."""
+    kind = type(value)
+    if kind in (MethodType, staticmethod, classmethod):
+        return [value.__func__]
+    if issubclass(kind, property):
+        return [value.fget, value.fset]
+    if issubclass(kind, cached_property):  # that of a stored class is watched by a subclass
+        return [value.func]
+    if issubclass(kind, partial | partialmethod):
+        return [value.func, *value.args, *value.keywords.values()]
+    if kind is FunctionType:  # `singledispatch` keeps the other variants in `registry`
+        return [vars(value).get("__wrapped__"), vars(value).get("registry")]
+    return [static_attribute(value, "__wrapped__")]
 
 
 def static_attribute(holder: Any, name: str) -> Any:

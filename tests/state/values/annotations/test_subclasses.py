@@ -204,6 +204,22 @@ def test_an_empty_subclass_is_refused_if_the_code_tells_it_apart(kind, function)
         Members(Books).call(Books.book, kind(30))
 
 
+def test_an_empty_subclass_is_refused_if_the_import_of_some_code_fails():
+    rules = {"__name__": "rules"}
+    exec(
+        "lazy from absent import is_tip\ndef is_income(payment): return not is_tip(payment)", rules
+    )
+    is_income = rules["is_income"]
+
+    class Till(StateMachine):
+        @command
+        def book(self, payment: Payment) -> bool:
+            return is_income(payment)
+
+    with pytest.raises(TypeError, match="cannot be checked, as the import of is_tip raises"):
+        Members(Till).call(Till.book, Gift(30))
+
+
 def test_an_empty_subclass_that_no_code_names_is_converted():
     members = Members(Books)
     with pytest.warns(UserWarning, match="Gift arrives as a Payment"):

@@ -2,13 +2,12 @@
 
 import inspect
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import lru_cache
-from types import FunctionType, ModuleType
-from typing import Any, Final, get_args
+from types import FunctionType
+from typing import Any, Final
 
-from rafthttp.interpreter.bytecode import list_names_and_texts
-from rafthttp.interpreter.lazy_imports import resolve_global
+from rafthttp.state.source.mentions import walk_mentions
+from rafthttp.state.source.names import UnresolvedNameError
 from rafthttp.state.values.annotations.declared import list_fields
 from rafthttp.state.values.annotations.losses import Loss
 
@@ -35,13 +34,13 @@ def find_lost_behaviour(kind: type, base: type, users: tuple[Any, ...]) -> Loss 
         return Loss(
             f"a {name} would lose its own {', '.join(overridden)} as a {base.__name__}: {cure}"
         )
-    for function in _list_functions((*users, base)):
-        named = list(_list_named(function))
-        if any(one is own for one in named for own in dropped):
-            return Loss(
-                f"a {name} would arrive as a {base.__name__}, but {function.__qualname__}() tells"
-                f" the two apart: {cure}"
-            )
+    arrival = f"a {name} would arrive as a {base.__name__}"
+    try:
+        for function, _, named in walk_mentions((*users, base)):
+            if any(one is own for one in named for own in dropped):
+                return Loss(f"{arrival}, but {function.__qualname__}() tells the two apart: {cure}")
+    except UnresolvedNameError as error:
+        return Loss(f"{arrival}, and the code that gets it cannot be checked, as {error}: {cure}")
     return None
 
 
@@ -76,56 +75,3 @@ def _is_written_in(kind: type, item: Any) -> bool:
 
 def _is_same(one: Any, other: Any) -> bool:
     return one is other or (type(one) is type(other) and (one == other) is True)
-
-
-def _list_functions(users: tuple[Any, ...]) -> Iterator[FunctionType]:
-    """Yield the functions of some classes, and the functions in their packages that these name."""
-    waiting = [function for user in users for function in _functions_in(user)]
-    packages = {_package_of(function) for function in waiting} - {"rafthttp", "pydantic"}
-    seen: set[FunctionType] = set()
-    for function in waiting:
-        if function not in seen and _package_of(function) in packages:
-            seen.add(function)
-            yield function
-            named = (one for one in _list_named(function) if isinstance(one, FunctionType))
-            waiting += (inner for one in named for inner in _functions_in(one))
-
-
-def _package_of(function: FunctionType) -> str:
-    return str(function.__globals__.get("__name__")).partition(".")[0]
-
-
-def _functions_in(user: Any) -> Iterator[FunctionType]:
-    items = [user]
-    if isinstance(user, type):
-        items = [item for kind in user.__mro__ for item in vars(kind).values()]
-    for item in items:
-        inner = item.fget if isinstance(item, property) else item
-        if isinstance(inner, FunctionType | classmethod | staticmethod):
-            function = inspect.unwrap(inner)  # type: ignore[arg-type]
-            if isinstance(function, FunctionType) and function.__code__.co_name != "__annotate__":
-                yield function
-
-
-def _list_named(function: FunctionType) -> Iterator[Any]:
-    """Yield the objects that a function names, also through a module, a tuple or a union."""
-    names = set(list_names_and_texts(function.__code__))
-    waiting = []
-    for name in sorted(names & function.__globals__.keys()):
-        with suppress(ImportError):
-            waiting.append(resolve_global(function.__globals__, name))
-    for cell in function.__closure__ or ():
-        with suppress(ValueError):  # it has no value yet
-            waiting.append(cell.cell_contents)
-    seen: set[int] = set()
-    for value in waiting:
-        if id(value) in seen:
-            continue
-        seen.add(id(value))
-        yield value
-        if isinstance(value, ModuleType):
-            waiting += [vars(value)[name] for name in sorted(names & vars(value).keys())]
-        elif type(value) in (tuple, dict):
-            waiting += [one for one in value if isinstance(one, type)]
-        else:
-            waiting += get_args(value)

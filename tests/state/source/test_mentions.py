@@ -6,7 +6,8 @@ from types import ModuleType
 
 import pytest
 
-from rafthttp.state.marks.mentions import find_mentions
+from rafthttp.state.source.mentions import find_mentions
+from rafthttp.state.source.names import UnresolvedNameError
 
 
 def tidy(guest):
@@ -26,12 +27,17 @@ class Guest:
 CACHED = partial(cache(tidy))
 PACKAGE = ModuleType("package")
 PACKAGE.tidy = tidy
+PACKAGE.inner = ModuleType("package.inner")
+PACKAGE.inner.trim = tidy
+STEPS = {"first": tidy}
 
 WAYS = {
     "itself": tidy,
     "helper": lambda guest: run(tidy, guest),
     "cached helper": lambda guest: CACHED(guest),
     "module": lambda guest: PACKAGE.tidy(guest),
+    "inner module": lambda guest: PACKAGE.inner.trim(guest),
+    "table": lambda guest: STEPS["first"](guest),
     "method": lambda guest: guest.tidy_up(),
 }
 
@@ -55,3 +61,31 @@ def test_a_helper_is_found_behind_a_lazy_import(call, tmp_path, monkeypatch):
     exec(f"{imports}\ndef task(guest): {call}(guest)", tasks)
 
     assert "city" in find_mentions(tasks["task"])
+
+
+def test_a_helper_is_found_in_a_lazy_module_of_a_package(tmp_path, monkeypatch):
+    name = f"lazy_{tmp_path.name}"
+    (tmp_path / name).mkdir()
+    (tmp_path / name / "steps.py").write_text("def tidy(guest): return guest.city")
+    monkeypatch.syspath_prepend(tmp_path)
+    tasks = {"__name__": "tasks"}
+    exec(f"lazy import {name}.steps\ndef task(guest): {name}.steps.tidy(guest)", tasks)
+
+    assert "city" in find_mentions(tasks["task"])
+
+
+def test_a_lazy_import_that_fails_is_refused_only_if_the_code_uses_it():
+    tasks = {"__name__": "tasks"}
+    exec("lazy import absent\nuses = lambda g: absent.tidy(g)\nother = lambda g: g.absent", tasks)
+
+    assert find_mentions(tasks["other"]) == {"absent"}
+    with pytest.raises(UnresolvedNameError, match="import of absent raises ModuleNotFoundError"):
+        find_mentions(tasks["uses"])
+
+
+def test_a_library_may_name_a_package_that_is_not_installed():
+    library = {"__name__": "mailer", "__file__": "site-packages/mailer.py"}
+    exec("lazy import absent\ndef send(guest): return guest.city or absent.ask()", library)
+    send = library["send"]
+
+    assert "city" in find_mentions(lambda guest: send(guest))

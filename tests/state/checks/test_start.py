@@ -175,7 +175,19 @@ def test_a_command_without_source_is_named_and_the_others_are_checked(load, capl
     (mistake,) = find_mistakes(module.Shop)
     assert "Shop.now() uses time.time()" in mistake
     (warning,) = caplog.messages
-    assert "cannot check Base.move(), Base.stamp(), Base.take(), Base.count() for" in warning
+    assert "check all of Shop.move(), Shop.stamp(), Shop.take(), Shop.count() for" in warning
+    assert f"because the module {base.__name__} has no source file" in warning
+
+
+def test_each_command_that_uses_a_helper_without_source_is_named(load, caplog):
+    name = load("def fee(): return 1", keeps_source=False).__name__
+    method = (
+        "    @command\n    def {}(self) -> int:\n        from {} import fee\n        return fee()\n"
+    )
+    shop = load(TRUSTED + method.format("buy", name) + method.format("sell", name)).Shop
+    assert find_mistakes(shop) == []
+    (warning,) = caplog.messages
+    assert "check all of Shop.buy(), Shop.sell() for" in warning
 
 
 def test_the_classes_of_the_library_pass():

@@ -181,4 +181,4 @@ def test_a_process_that_lacks_some_source_has_the_same_release(load):
 async def test_the_start_names_a_command_without_source(load, tmp_path, caplog):
     with caplog.at_level(logging.WARNING, "rafthttp.node"):
         async with TypedNodes(tmp_path, load(compiled=["prices"]), size=1):
-            assert "cannot notice an edit of Shop.buy(), because the module" in caplog.text
+            assert "Shop.buy() for mistakes or for edits, because the module" in caplog.text

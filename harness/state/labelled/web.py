@@ -83,6 +83,20 @@ def all_or_nothing(method):
     return run
 
 
+def logs_failures(method):
+    @functools.wraps(method)
+    def run(self, *args, **kwargs):
+        try:
+            return method(self, *args, **kwargs)
+        except Exception:
+            log.info("%s has failed", method.__name__)
+            raise
+        finally:
+            log.debug("%s has ended", method.__name__)
+
+    return run
+
+
 def check_lines(stock: dict[str, int], lines: list[Line]) -> None:
     for line in lines:
         if stock.get(line.sku, 0) < line.count or line.sku not in stock:
@@ -257,6 +271,12 @@ class Store(StateMachine):
     @command
     @all_or_nothing
     def right_undo_in_a_decorator(self, lines: list[Line]) -> None:
+        for line in lines:
+            self.stock[line.sku] -= line.count
+
+    @command
+    @logs_failures
+    def wrong_under_a_decorator_that_only_logs(self, lines: list[Line]) -> None:
         for line in lines:
             self.stock[line.sku] -= line.count
 

@@ -519,6 +519,19 @@ def test_a_stopwatch_gets_advice_that_can_measure_a_duration():
     assert advice_for(time.time, 0) == "use self.entry.time"
 
 
+def test_a_duration_may_pass_through_variables_if_only_a_logger_gets_it(judge):
+    right = (
+        "began = time.perf_counter()\n"
+        "elapsed = time.perf_counter() - began\n"
+        "ms = round(elapsed * 1000, 9)\n"
+        "log.info('%s', ms)"
+    )
+    stored = f"{right}\nself.keep(ms)"
+    stored_on_the_way = f"{right}\nignored = self.keep(elapsed)"
+    wrong = [stored, stored_on_the_way]
+    assert judge([right, *wrong])[1] == wrong
+
+
 def test_only_a_stopwatch_for_a_logger_may_be_in_a_variable(judge):
     right = "began = time.perf_counter()\nlog.info('%s', time.perf_counter() - began)"
     other_clock = right.replace("perf_counter", "time")

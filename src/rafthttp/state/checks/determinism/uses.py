@@ -13,6 +13,7 @@ _LOG_METHODS: Final = frozenset(
     {"debug", "info", "warning", "warn", "error", "exception", "critical", "log"}
 )
 _LOG_PACKAGES: Final = ("structlog", "loguru")
+_STOPWATCHES: Final = (time.perf_counter, time.perf_counter_ns)
 _NEVER_RUN: Final = ("annotation", "returns", "type_params")
 """These fields of a node have annotations."""
 
@@ -80,8 +81,7 @@ def _list_parts_of_call(call: ast.Call, objects: Objects) -> list[tuple[ast.AST,
     parts: list[tuple[ast.AST, Role]] = [(call.func, "holder")]
     if isinstance(call.func, ast.Name | ast.Attribute):
         parts = _list_parts(call.func, "holder", objects)
-    callee = objects.find(call.func)
-    takes_types = any(callee is one for one in (isinstance, issubclass, type, super, typing.cast))
+    takes_types = _calls(call, (isinstance, issubclass, type, super, typing.cast), objects)
     role: Role = "type" if takes_types else "value"
     return parts + [(argument, role) for argument in (*call.args, *call.keywords)]
 
@@ -99,21 +99,39 @@ def _is_logging(call: ast.Call, objects: Objects) -> bool:
 
 
 def _find_stopwatches(uses: list[Use], objects: Objects) -> set[ast.AST]:
-    """Return each call in `began = perf_counter()` whose variable only loggers read."""
-    nodes = objects.function.nodes
-    escaping = {use.node.id for use in uses if isinstance(use.node, ast.Name)}
-    for node in nodes:
-        if isinstance(node, ast.Global | ast.Nonlocal):
-            escaping.update(node.names)
-    calls = {use.node for use in uses}
-    found: set[ast.AST] = set()
-    for node in nodes:
+    """Return the calls of `perf_counter` whose value only loggers get, through local variables."""
+    targets: dict[ast.AST, str] = {}
+    escaping: set[str] = set()
+    for node in objects.function.nodes:
         match node:
+            case ast.Global() | ast.Nonlocal():
+                escaping.update(node.names)
             case (
-                ast.Assign(targets=[ast.Name(id=name)], value=ast.Call() as call)
-                | ast.AnnAssign(target=ast.Name(id=name), value=ast.Call() as call)
-            ) if name not in escaping and call in calls:
-                callee = objects.find(call.func)
-                if callee is time.perf_counter or callee is time.perf_counter_ns:
-                    found.add(call)
-    return found
+                ast.Assign(targets=[ast.Name(id=name)], value=value)
+                | ast.AnnAssign(target=ast.Name(id=name), value=ast.expr() as value)
+            ):
+                targets |= dict.fromkeys(_list_operands(value, objects), name)
+
+    def escapes(node: ast.AST) -> bool:
+        return node not in targets or targets[node] in escaping
+
+    reads = [use.node for use in uses if isinstance(use.node, ast.Name)]
+    while further := {read.id for read in reads if escapes(read)} - escaping:
+        escaping |= further
+    calls = [use.node for use in uses if isinstance(use.node, ast.Call) and not escapes(use.node)]
+    return {call for call in calls if _calls(call, _STOPWATCHES, objects)}
+
+
+def _list_operands(value: ast.expr, objects: Objects) -> list[ast.expr]:
+    """Return the parts of an expression from which arithmetic alone makes its value."""
+    match value:
+        case ast.BinOp():
+            return _list_operands(value.left, objects) + _list_operands(value.right, objects)
+        case ast.Call(args=[number, *_]) if _calls(value, (round, int), objects):
+            return _list_operands(number, objects)
+    return [value]
+
+
+def _calls(call: ast.Call, functions: tuple[object, ...], objects: Objects) -> bool:
+    callee = objects.find(call.func)
+    return any(callee is function for function in functions)

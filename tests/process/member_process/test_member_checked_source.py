@@ -27,3 +27,15 @@ def test_a_reload_is_refused_until_the_command_is_trusted(tmp_path):
         assert host.run("-m", "rafthttp", "reload", str(host.master)).returncode == 0
         host.wait_ready()
         assert host.read() == ["ann"]
+
+
+def test_a_refusal_that_is_too_long_for_a_report_is_printed_whole(tmp_path):
+    command = (
+        "    @command\n    def now{}(self):\n        import time\n        return time.time()\n\n"
+    )
+    first = f"    @command\n{DECLARATION}"
+    with Hosts(tmp_path, supervised(gunicorn(workers=1)), size=1, starts=False) as (host,):
+        host.edit("shared.py", first, "".join(map(command.format, range(10, 50))) + first)
+        host.start()
+
+        host.wait_for_output("Ledger.now49() uses")  # the last of 40

@@ -93,6 +93,15 @@ async def test_a_member_names_all_mistakes_before_it_touches_its_data(load, tmp_
     assert not (tmp_path / "data").exists()
 
 
+def test_the_refusal_of_mistakes_also_names_a_varying_default(load):
+    shop = load(SHOP.replace("changed_at: float", "changed_at: float = time.time()")).Shop
+    with pytest.raises(ConfigError) as refusal:
+        refuse_mistakes(shop)
+    _, *mistakes, default = str(refusal.value).splitlines()
+    assert len(mistakes) == 4
+    assert "the default of Shop.changed_at is time.time()" in default
+
+
 async def test_a_member_in_memory_is_refused_too(load):
     with pytest.raises(ConfigError, match="the source of Shop shows mistakes"):
         async with Node(load(SHOP).Shop):

@@ -7,7 +7,7 @@ from typing import Annotated, NewType
 import pytest
 
 from harness.state.typed_members import Members
-from rafthttp import StateMachine
+from rafthttp import StateMachine, command, query
 
 
 @dataclass
@@ -32,3 +32,24 @@ def test_a_field_that_may_be_none_begins_as_none(annotation):
         chosen: annotation
 
     assert Members(Hall).first.state.chosen is None
+
+
+def test_one_error_names_each_field_and_method_that_is_refused():
+    class Shop(StateMachine):
+        tags: set[str]
+        count: int
+        owners: set[int]
+
+        @command
+        def tag(self, tags: set[str]) -> None: ...
+
+        @query
+        def list_tags(self) -> set[str]: ...
+
+    with pytest.raises(TypeError) as refusal:
+        Shop()
+    tags, owners, argument, result = str(refusal.value).splitlines()
+    assert "the field tags of Shop" in tags
+    assert "the field owners of Shop" in owners
+    assert "the argument tags of Shop.tag()" in argument
+    assert "the result of Shop.list_tags()" in result

@@ -1,5 +1,6 @@
 """What a stored object has cached ends with its command or query."""
 
+import copy
 import functools
 from dataclasses import dataclass, field
 
@@ -63,6 +64,12 @@ class SlottedChild(Slotted):
     pass
 
 
+@attrs.define
+class MutableSlotted:
+    prices: list[int] = attrs.Factory(list)
+    total = functools.cached_property(add_up)
+
+
 @dataclass(eq=False)
 class Memoized:
     prices: list[int] = field(default_factory=list)
@@ -70,6 +77,7 @@ class Memoized:
 
 
 PROPERTIES = [Plain, Inherited, OfDjango, Model, Struct, Slotted, SlottedChild]
+ASSIGNABLE = [Plain, Inherited, OfDjango, Model, Struct, MutableSlotted]
 
 
 def shop_of(kind):
@@ -83,6 +91,16 @@ def shop_of(kind):
         @command
         def pay(self) -> int:
             return max(self.cart.total, self.cart.total)
+
+        @command
+        def assign(self, total: int) -> None:
+            self.cart.total = total
+
+        @command
+        def add_to_a_copy(self, price: int) -> None:
+            if self.cart.total < 100:
+                self.cart = copy.copy(self.cart)
+                self.cart.prices.append(price)
 
         @query
         def show(self) -> int:
@@ -158,6 +176,46 @@ def test_the_value_of_a_command_stays_until_the_activation_even_in_a_replay(kind
     assert members.call(shop.pay) == 100
     history, replayed = members.first.fsm.history, members.replayed().fsm.history
     assert (replayed.checksum, replayed.results) == (history.checksum, history.results)
+
+
+@pytest.mark.parametrize("kind", ASSIGNABLE)
+def test_an_assignment_raises_in_a_command_and_works_outside(kind):
+    shop = shop_of(kind)
+    members = Members(shop)
+    members.call(shop.add, 100)
+    with pytest.raises(AttributeError, match=rf"{kind.__name__}\.total is a cached property"):
+        members.call(shop.assign, 5)
+    assert members.call(shop.pay) == 100
+
+    cart = kind()
+    cart.total = 5
+    assert cart.total == 5
+    del cart.total
+    assert cart.total == 0
+
+
+@pytest.mark.parametrize("kind", [Plain, Model, MutableSlotted])
+def test_an_assignment_of_the_earlier_version_replays_as_it_ran(kind):
+    shop = shop_of(kind)
+    members = Members(shop, library_version=BRIEF_CACHES_SINCE - 1)
+    members.call(shop.assign, 5)
+    assert members.call(shop.show) == 5
+    assert members.call(shop.pay) == 5
+    members.activate()
+    with pytest.raises(AttributeError, match="cached property"):
+        members.call(shop.assign, 5)
+    history, replayed = members.first.fsm.history, members.replayed().fsm.history
+    assert (replayed.checksum, replayed.results) == (history.checksum, history.results)
+
+
+@pytest.mark.parametrize("kind", [Plain, OfDjango, Model, Slotted])
+def test_a_copy_of_an_object_does_not_keep_the_value_of_the_original(kind):
+    shop = shop_of(kind)
+    members = Members(shop)
+    members.call(shop.add, 5)
+    members.call(shop.add_to_a_copy, 95)
+    members.members.append(members.first.restarted())
+    assert members.call(shop.pay) == 100
 
 
 def test_a_property_that_cannot_be_watched_is_refused():

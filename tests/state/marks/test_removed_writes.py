@@ -1,19 +1,21 @@
-"""The start refuses a release whose commands write to a part that it removes."""
+"""A write to a removed part is refused, at the start if the source shows it."""
 
 import importlib
 import itertools
 import sys
+from contextlib import nullcontext
 
 import pytest
 
 from harness.state.typed_members import Members
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.state.builtin.versions import OLDEST_SERVED
+from rafthttp.state.builtin.versions import CHECKED_FILLS_SINCE, OLDEST_SERVED
 from rafthttp.state.encoding.schema import PassedTrial
 
 SOURCE = """
-from dataclasses import dataclass, field
-from typing import Annotated
+import json
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, NotRequired, TypedDict
 from rafthttp import Removed, StateMachine, command
 
 @dataclass
@@ -28,14 +30,22 @@ class Customer:
 class Product:
     name: str = ""
 
+class Card(TypedDict):
+    pin: NotRequired[Annotated[str, {mark}]]
+
+def update(holder, **values):
+    for name, value in values.items():
+        setattr(holder, name, value)
+
 class Shop(StateMachine):
     {versions}
     customers: list[Customer]
     products: list[Product]
+    cards: list[Card]
     coupons: Annotated[dict[str, list[str]], {mark}]
 
     @command({options})
-    def change(self, text: str) -> None:
+    def change(self, text: Any) -> None:
         {statement}
 """
 WRITE = "for customer in self.customers: customer.fax = text"
@@ -76,6 +86,14 @@ def list_faults(members, machine):
         ("self.customers[0].fax += text", "Customer.fax"),
         ("self.customers[0].set_fax(text)", "Customer.fax in `set_fax`"),
         ("self.customers.append(Customer(name=text))", "Customer.name"),
+        ("self.customers.append(Customer(text))", "Customer.name"),
+        ("self.customers[0].name = text", "Customer.name"),
+        ("setattr(self.customers[0], 'fax', text)", "Customer.fax"),
+        ("self.customers[0] = replace(self.customers[0], fax=text)", "Customer.fax"),
+        ("values = {'fax': text}; self.customers.append(Customer(**values))", "Customer.fax"),
+        ("update(self.customers[0], fax=text)", "Customer.fax"),
+        ("self.cards[0]['pin'] = text", "Card.pin"),
+        ("self.cards.append({'pin': text})", "Card.pin"),
         ("self.coupons = {text: []}", "Shop.coupons"),
         ("self.coupons[text] = []", "Shop.coupons"),
         ("self.coupons[text].append(text)", "Shop.coupons"),
@@ -92,6 +110,10 @@ def test_a_write_is_refused_with_its_command_and_its_part(release, statement, pl
         "self.products[0].name = text",
         "self.products.append(Product(name=self.customers[0].fax))",
         "self.customers.append(Customer())",
+        "self.products[0] = replace(self.products[0], name=text)",
+        "self.customers.append(Customer(**text))",
+        "self.products[0].name = self.cards[0]['pin']",
+        "self.cards.clear(); print({'pin': text, 'user': text})",
         "self.coupons.get(text)",
         "if self.entry.version < 2: self.customers[0].fax = text",
     ],
@@ -128,3 +150,58 @@ def test_a_release_that_is_already_active_restarts_and_replays_as_before(release
         members.call(shop.change, "tea")
     assert list_faults(members, shop) == []
     assert members.replayed().fsm.history.checksum == members.first.fsm.history.checksum
+
+
+COUNT = 100
+"""Of so many customers, a sample has only the first and the last eight."""
+
+
+def removed_among_many(release, statement):
+    """Return the copies of a shop with many objects and an active removal, and its class."""
+    shop = release(statement, 2)
+    members = Members(shop)
+    module = sys.modules[shop.__module__]
+    members.first.state.customers += [module.Customer() for _ in range(COUNT)]
+    members.first.state.cards += [{} for _ in range(COUNT)]
+    return members, shop
+
+
+SET = "setattr(self.customers[50], text, '5')"
+
+
+@pytest.mark.parametrize(
+    ("statement", "data"),
+    [
+        (SET, "fax"),
+        ("update(self.customers[50], **text)", {"fax": "5"}),
+        ("self.customers[50] = replace(self.customers[50], **text)", {"name": "ann"}),
+        ("self.customers[50] = Customer(**text[0]['new'])", [{"new": {"fax": "5"}}]),
+        ("self.customers[50] = Customer(**json.loads(text))", ' {"fax": "5"}'),
+        ("self.customers[50] = Customer(**json.loads(text))", b'{"fax": "5"}'),
+        ("self.cards[50].update(text)", {"pin": "5"}),
+    ],
+)
+def test_a_write_by_a_name_in_the_call_raises_in_a_large_state(release, statement, data):
+    members, shop = removed_among_many(release, statement)
+    with pytest.raises(AttributeError, match=r"a release has removed (Customer|Card)\."):
+        members.call(shop.change, data)
+    state = members.first.state
+    assert (state.customers[50], state.cards[50]) == (state.customers[0], {})
+
+
+def test_a_call_may_have_a_removed_name_that_it_does_not_write(release):
+    statement = "update(self.customers[50], **text)"
+    members, shop = removed_among_many(release, statement)
+    members.call(shop.change, {"fax": "", "means": "fax"})
+    assert members.first.state.customers[50].means == "fax"
+
+
+@pytest.mark.parametrize("version", [CHECKED_FILLS_SINCE - 1, CHECKED_FILLS_SINCE])
+def test_an_entry_replays_by_the_check_of_its_version(release, version):
+    shop = release(f"self.customers += [Customer() for _ in range({COUNT})]; {SET}", 2)
+    members = Members(shop, shop, library_version=version)
+    with pytest.raises(AttributeError) if version == CHECKED_FILLS_SINCE else nullcontext():
+        members.call(shop.change, "fax")
+    replayed = members.replayed()
+    assert replayed.state.customers[50].fax == ("" if version == CHECKED_FILLS_SINCE else "5")
+    assert replayed.fsm.history.checksum == members.first.fsm.history.checksum

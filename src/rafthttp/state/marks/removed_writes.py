@@ -1,22 +1,19 @@
 """Find the commands whose source writes to a field or an attribute with the mark `Removed`.
 
-No snapshot keeps such a value. `WriteCheck` notices the write only in a part of a large state, so
-the start refuses what the source shows.
+No snapshot keeps such a value. The start refuses what the source shows, and `WriteCheck` a write
+whose name a command gets as data.
 """
 
 import ast
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any
 
+from rafthttp.interpreter.containers import CHANGING_METHODS
+from rafthttp.state.marks.filling_commands import FillingCommands, is_version, list_keys
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.stale_names import list_owners, list_uses
-from rafthttp.state.source.command_code import FoundPiece, last_name
+from rafthttp.state.source.command_code import FoundPiece
 from rafthttp.state.values.annotations.names import FIELDS
-
-_ADDING: Final = frozenset(
-    {"append", "appendleft", "extend", "extendleft", "insert", "setdefault", "update"}
-)
-"""These methods put a value into a container."""
 
 
 def find_removed_writes(fit: Fit) -> Iterator[str]:
@@ -28,25 +25,23 @@ def find_removed_writes(fit: Fit) -> Iterator[str]:
     machine: Any = fit.definition.machine
     if 0 < machine.oldest < fit.version:
         return
-    owners = list_owners(fit)
     active = {(piece.name, piece.checksum) for piece in fit.active.sources}
-    for owner, kind in sorted(owners.items()):
-        for name in [name for name, marks in fit.marks_of(owner).items() if marks.is_removed]:
+    for owner, kind in sorted(list_owners(fit).items()):
+        removed = [name for name, marks in fit.marks_of(owner).items() if marks.is_removed]
+        filling = FillingCommands(fit, kind) if removed and owner != FIELDS else None
+        for name in removed:
             is_pending = name in fit.pending.get(owner, ())
-            is_unique = owner != FIELDS and not any(
-                name in fit.marks_of(other) and not fit.marks_of(other)[name].is_removed
-                for other in owners.keys() - {FIELDS}
-            )
             for found in fit.definition.command_source.found:
                 forms = {(one.name, one.checksum) for one in (found.piece, found.as_written)}
                 is_new = bool(active) and active.isdisjoint(forms)
-                if (is_pending or is_new) and _writes(found, kind, name, on_any_object=is_unique):
-                    yield from _explain(fit, found, fit.name_part(owner, name))
+                if is_pending or is_new:
+                    commands = _list_writers(found, kind, name, filling)
+                    yield from _explain(fit, commands, found, fit.name_part(owner, name))
 
 
-def _explain(fit: Fit, found: FoundPiece, part: str) -> Iterator[str]:
-    """Yield the fault of each command that uses a piece, unless it is removed or trusted."""
-    for command in found.piece.commands:
+def _explain(fit: Fit, commands: list[str], found: FoundPiece, part: str) -> Iterator[str]:
+    """Yield the fault of each command that writes in a piece, unless it is removed or trusted."""
+    for command in commands:
         signature = fit.definition.methods[command].signature
         if not (signature.is_removed or signature.is_trusted):
             where = "" if found.piece.name == command else f" in `{found.piece.name}`"
@@ -57,39 +52,61 @@ def _explain(fit: Fit, found: FoundPiece, part: str) -> Iterator[str]:
             )
 
 
-def _writes(found: FoundPiece, kind: type, name: str, *, on_any_object: bool) -> bool:
-    """Return whether a piece gives a part a value, or puts a value into its container."""
-    written: set[ast.AST] = set()
-    for node in _walk_unguarded(found.syntax):
+def _list_writers(
+    found: FoundPiece, kind: type, name: str, filling: FillingCommands | None
+) -> list[str]:
+    """Return the commands for which a piece writes to a part. For a field, `filling` is None."""
+    nodes = list(_walk_unguarded(found.syntax))
+    written = set(_list_written(nodes))
+    is_unique = filling is not None and filling.is_unique(name)
+    if not written.isdisjoint(list_uses(found, kind, name, on_any_object=is_unique)):
+        return found.piece.commands
+    if filling is None:
+        return []
+    names = set(filling.list_names(found, nodes))
+    if issubclass(kind, dict):
+        names.update(str(key.value) for key in written if isinstance(key, ast.Constant))
+        names.update(_list_displayed_keys(nodes, kind))
+    elif not written.isdisjoint(list_uses(found, kind, name, on_any_object=True)):
+        names.add(name)
+    if names.isdisjoint(list_keys(kind, name)):
+        return []
+    return [command for command in found.piece.commands if command in filling.reaching]
+
+
+def _list_displayed_keys(nodes: list[ast.AST], kind: Any) -> Iterator[str]:
+    """Yield the keys of each `{…}` that has only keys of a typed dictionary."""
+    for node in nodes:
+        if isinstance(node, ast.Dict):
+            keys = {str(key.value) for key in node.keys if isinstance(key, ast.Constant)}
+            if keys <= kind.__required_keys__ | kind.__optional_keys__:
+                yield from keys
+
+
+def _list_written(nodes: list[ast.AST]) -> Iterator[ast.AST]:
+    """Yield the keywords, attributes and keys that get a value, or whose container changes."""
+    for node in nodes:
         match node:
             case ast.keyword() | ast.Attribute(ctx=ast.Store()):
-                written.add(node)
-            case ast.Subscript(value=container, ctx=ast.Store()):
-                written.add(_without_subscripts(container))
-            case ast.Call(func=ast.Attribute(value=container, attr=method)) if method in _ADDING:
-                written.add(_without_subscripts(container))
-    return not written.isdisjoint(list_uses(found, kind, name, on_any_object=on_any_object))
+                yield node
+            case ast.Subscript(ctx=ast.Store()):
+                yield from _list_path(node)
+            case ast.Call(func=ast.Attribute(value=holder, attr=name)) if name in CHANGING_METHODS:
+                yield from _list_path(holder)
 
 
 def _walk_unguarded(node: ast.AST) -> Iterator[ast.AST]:
     """Yield the nodes of some code, except in a branch that depends on `self.entry.version`."""
-    if isinstance(node, ast.If | ast.IfExp) and any(map(_is_version, ast.walk(node.test))):
+    if isinstance(node, ast.If | ast.IfExp) and any(map(is_version, ast.walk(node.test))):
         return
     yield node
     for child in ast.iter_child_nodes(node):
         yield from _walk_unguarded(child)
 
 
-def _is_version(node: ast.AST) -> bool:
-    return (
-        isinstance(node, ast.Attribute)
-        and node.attr == "version"
-        and last_name(node.value) == "entry"
-    )
-
-
-def _without_subscripts(node: ast.expr) -> ast.expr:
-    """Return `a.b` for `a.b[c][d]`."""
+def _list_path(node: ast.expr) -> Iterator[ast.expr]:
+    """Yield `d`, `c` and `a.b` for `a.b[c][d]`."""
     while isinstance(node, ast.Subscript):
+        yield node.slice
         node = node.value
-    return node
+    yield node

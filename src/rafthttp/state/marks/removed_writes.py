@@ -66,7 +66,8 @@ def _list_writers(
     names = set(filling.list_names(found, nodes))
     if issubclass(kind, dict):
         names.update(str(key.value) for key in written if isinstance(key, ast.Constant))
-        names.update(_list_displayed_keys(nodes, kind))
+        if found.piece.parameters is not None:  # a constant may declare the class
+            names.update(_list_displayed_keys(nodes, kind))
     elif not written.isdisjoint(list_uses(found, kind, name, on_any_object=True)):
         names.add(name)
     if names.isdisjoint(list_keys(kind, name)):

@@ -1,4 +1,4 @@
-"""A new attribute changes the commands that can fill it from their data."""
+"""A new or renamed attribute changes the commands that can fill it from their data."""
 
 import importlib
 import itertools
@@ -13,10 +13,10 @@ from rafthttp.state.replica.refusals import EarlierCommandError
 
 SOURCE = """
 import dataclasses, json
-from typing import Any
+from typing import Annotated, Any
 import msgspec
-from pydantic import BaseModel, TypeAdapter
-from rafthttp import StateMachine, command
+from pydantic import BaseModel, Field, TypeAdapter
+from rafthttp import Renamed, StateMachine, command
 
 class Line(BaseModel, {config}):
     item: str = ""
@@ -167,3 +167,23 @@ def test_a_model_that_keeps_extra_fields_takes_the_value(release):
     members.call(new.add, CAKE)
     members.activate()
     assert members.first.state.lines[0].note == "no nuts"
+
+
+REMARK = 'remark: Annotated[str, Renamed("note")] = ""'
+
+
+@pytest.mark.slow
+def test_data_with_the_earlier_name_of_an_attribute_would_lose_their_value(release):
+    refusal = find_refusal(release(BUILD, NOTE), release(BUILD, REMARK))
+    assert "can get `note` in its data, which would no longer fill Line.remark" in refusal
+    # The form still has the earlier name.
+    old, new = release(FROM_FORM, NOTE, form=NOTE), release(FROM_FORM, REMARK, form=NOTE)
+    assert "can get `note`" in find_refusal(old, new)
+
+
+@pytest.mark.slow
+def test_a_rename_rolls_if_the_data_still_fill_the_attribute(release):
+    with_alias = 'remark: Annotated[str, Renamed("note"), Field(validation_alias="note")] = ""'
+    assert find_refusal(release(BUILD, NOTE), release(BUILD, with_alias)) is None
+    old, new = release(FROM_FORM, NOTE, form=NOTE), release(FROM_FORM, REMARK, form=REMARK)
+    assert find_refusal(old, new) is None

@@ -1,47 +1,68 @@
 """Find the commands that can fill an attribute whose name they get as data: `Order(**data)`.
 
-A new attribute changes what such a command does, although its source is the same. No check of a
-call could tell: a member with the old program does not know the name, and a replay has no caller.
+A new or renamed attribute changes what such a command does, although its source is the same. No
+check of a call could tell: a member with the old program does not know the new name, and a replay
+has no caller.
 """
 
 import ast
 import inspect
 from annotationlib import Format
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any
 
 from rafthttp.state.marks.comparison import Comparison
 from rafthttp.state.marks.given_names import GivenName, Unwritten, list_given_names, list_keywords
+from rafthttp.state.marks.stale_names import list_owners
 from rafthttp.state.source.command_code import FoundPiece, last_name
 from rafthttp.state.values.annotations.declared import list_fields
 from rafthttp.state.values.annotations.kinds import Kind
+from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.annotations.nested_kinds import AnyKind, ClassKind, MapKind
 from rafthttp.state.values.annotations.recursion import AgainKind
 from rafthttp.state.values.resets import resettable
 
 
 def explain_filling(fit: Comparison, version: int, oldest: int) -> str | None:
-    """Return the refusal of a program whose active commands can fill a new attribute, or None."""
+    """Return the refusal of a program whose active commands fill other attributes, or None."""
+    for kind, name, effect in chain(_list_added(fit), _list_renamed(fit)):
+        filling = FillingCommands(fit, kind)
+        for command in filling.find(name):
+            is_guarded = version > fit.active.version and filling.reads_version(command)
+            is_trusted = fit.definition.methods[command].signature.is_trusted
+            if command in fit.active.commands and not (is_guarded or is_trusted):
+                return _explain(fit, command, effect, version, oldest)
+    return None
+
+
+def _list_added(fit: Comparison) -> Iterator[tuple[type, str, str]]:
+    """Yield the class and name of each new attribute, and what a command that fills it does."""
     table = fit.table
     for kind, names in resettable(table, table.new_parts).items():
         if kind in table.records and table.records[kind].allows_extra:
             continue  # every member keeps the value, as an extra field
-        filling = FillingCommands(fit, kind)
         for name in sorted(names.difference(table.removed_parts.get(kind, ()))):
-            for command in filling.find(name):
-                is_guarded = version > fit.active.version and filling.reads_version(command)
-                is_trusted = fit.definition.methods[command].signature.is_trusted
-                if command in fit.active.commands and not (is_guarded or is_trusted):
-                    return _explain(fit, command, f"{kind.__name__}.{name}", version, oldest)
-    return None
+            effect = f"can fill the new {kind.__name__}.{name} from its data"
+            yield kind, name, f"{effect}, and the activation would erase that value"
 
 
-def _explain(fit: Comparison, command: str, attribute: str, version: int, oldest: int) -> str:
+def _list_renamed(fit: Comparison) -> Iterator[tuple[type, str, str]]:
+    """Do the same for the earlier name of each renamed attribute, unless that is now its alias."""
+    for owner, kind in sorted(list_owners(fit).items()):
+        names = fit.parts[owner]
+        for name, stored_name in names.matched.items():
+            earlier = names.called[stored_name]
+            if owner != FIELDS and earlier not in list_keys(kind, name):
+                effect = f"can get `{earlier}` in its data"
+                yield kind, earlier, f"{effect}, which would no longer fill {kind.__name__}.{name}"
+
+
+def _explain(fit: Comparison, command: str, effect: str, version: int, oldest: int) -> str:
     raised = max(version, fit.active.version + 1)
     return (
-        f"the command {fit.definition.methods[command].label} can fill the new {attribute} from its"
-        f" data, and the activation would erase that value. Write `version = {raised}` without"
-        f" `oldest` in {fit.definition.name}, and deploy that after `rafthttp release pause"
+        f"the command {fit.definition.methods[command].label} {effect}. Write `version = {raised}`"
+        f" without `oldest` in {fit.definition.name}, and deploy that after `rafthttp release pause"
         f" --drain`. To do without a pause, add `oldest = {oldest or fit.active.version}`, and let"
         f" the command treat that name as before while self.entry.version < {raised}. If its data"
         " never have the name, write @command(trusted=True)"

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any, TypedDict
 
 import pytest
+from pydantic import BaseModel
 
 from harness.state.typed_members import Members
 from rafthttp import Node, StateMachine, VersionError, Was, command
@@ -97,6 +98,23 @@ def test_its_converted_keys_are_found():
 def test_a_conversion_that_makes_its_keys_equal_fails_the_trial():
     (fault,) = deploy_halved_keys(4, 5).try_activation().faults
     assert "makes keys of a dictionary equal" in fault
+
+
+def test_a_model_that_has_one_fits_the_description_of_0_13_which_has_any_there():
+    def store_with(annotation):
+        class Menu(BaseModel):
+            _prices: annotation
+
+        class Store(StateMachine):
+            menus: list[Menu]
+
+        return Store
+
+    members = Members(store_with(Any), library_version=READ_ANNOTATIONS_SINCE - 1)
+    members.first.state.menus.append(members.first.state._definition.table.classes["Menu"]())
+    members.deploy(store_with(frozendict[str, int]))
+    members.activate()
+    assert len(members.first.restarted().state.menus) == 1
 
 
 def test_an_argument_waits_for_the_version_and_a_result_is_a_dict_until_then():

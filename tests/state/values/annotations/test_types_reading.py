@@ -5,6 +5,7 @@ from decimal import Decimal
 from typing import (
     Annotated,
     Any,
+    Concatenate,
     Final,
     LiteralString,
     NewType,
@@ -16,9 +17,11 @@ from typing import (
     TypeVar,
 )
 
+import attrs
 import pytest
 from pydantic import BaseModel, Secret
 
+from harness.state.pairs.programs import loaded
 from harness.state.typed_members import Members
 from rafthttp import StateMachine, VersionError, Was, command
 from rafthttp.raft.errors import ReplicaFailedError
@@ -87,6 +90,38 @@ class Wallet(BaseModel):
     _coins: Tree[Money]
 
 
+class Purse(BaseModel):
+    _coins: list[Money]
+    _owner: Missing  # noqa: F821 - as if only a type checker imported it
+
+
+class Thread[T](BaseModel):
+    post: T
+    replies: list[Thread[T]] = []
+
+
+class Envelope[T: BaseModel](BaseModel):
+    body: T
+
+
+class Note(BaseModel):
+    text: str
+
+
+@dataclass
+class Outcome[**P, R]:
+    result: R
+
+
+@attrs.define
+class Crate[T]:
+    content = attrs.field(type=T)
+
+
+class ItemCrate(Crate[Item]):
+    pass
+
+
 def store_of(annotation, number=1):
     class Store(StateMachine):
         version = number
@@ -123,6 +158,54 @@ def test_each_level_of_an_argument_is_checked(annotation, right, wrong, place):
     with pytest.raises(TypeError, match=rf"(?s)(Expected|closed|valid).* at `\$\.value{place}`"):
         members.call(store.put, wrong)
     assert members.first.restarted().state.values == [right]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Thread[Item], Thread[Item](post=Item(1), replies=[Thread[Item](post=Item(2))])),
+        (Envelope[Note], Envelope[Note](body=Note(text="a"))),
+        (Outcome[Concatenate[int, ...], Item], Outcome(Item(1))),
+        (ItemCrate, ItemCrate(Item(1))),
+        (Box[int] | Box[Item], Box(Item(1))),
+        (Box[Any] | Box[Item], Box(Item(1))),
+    ],
+)
+def test_a_generic_class_is_accepted_and_keeps_its_objects(annotation, value):
+    store = store_of(annotation)
+    members = Members(store)
+    members.call(store.put, value)
+    assert members.first.restarted().state.values == [value]
+
+
+@pytest.mark.parametrize(
+    "declaration",
+    [
+        "Parts = NewType('Parts', list['Part'])",
+        "Parts = list[TypeVar('T', default='Part')]",
+        "Parts = list[TypeVar('T', bound='Part')]",
+    ],
+)
+def test_a_quoted_name_is_looked_up_in_the_module_that_has_written_it(declaration):
+    source = f"from typing import *\nclass Part(NamedTuple):\n    size: int\n{declaration}"
+    with loaded("parts", source) as parts:
+        store = store_of(parts.Parts)
+        members = Members(store)
+        members.call(store.put, [parts.Part(1)])
+        assert repr(members.first.restarted().state.values) == "[[Part(size=1)]]"
+
+
+def test_a_name_that_only_a_type_checker_imports_is_refused_with_an_edit():
+    class Store(StateMachine):
+        owners: list[Missing]  # noqa: F821 - as if only a type checker imported it
+
+    with pytest.raises(TypeError, match=r"'Missing' is not defined.* or write Any in its place"):
+        Members(Store)
+
+
+def test_a_mark_on_a_private_attribute_is_refused_if_a_missing_name_hides_it():
+    with pytest.raises(TypeError, match=r"the mark of Purse\._coins would not be applied"):
+        Members(store_of(Purse))
 
 
 def test_a_class_may_name_itself_with_ever_longer_arguments():

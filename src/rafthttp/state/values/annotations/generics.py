@@ -3,7 +3,7 @@
 import annotationlib
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Any, ParamSpec, TypeVar, TypeVarTuple, Unpack, get_args, get_origin
+from typing import Any, Concatenate, ParamSpec, TypeVar, TypeVarTuple, Unpack, get_args, get_origin
 
 type Base = tuple[type, tuple[Any, ...]]
 """A base class, with the arguments that its subclass gives it."""
@@ -23,6 +23,12 @@ def has_default(variable: Any) -> bool:
 def list_bounds(variable: Any) -> tuple[Any, ...]:
     """Return the bound and the constraints of a type variable."""
     return (variable.__bound__, *variable.__constraints__) if isinstance(variable, TypeVar) else ()
+
+
+def lists_parameters(argument: Any) -> bool:
+    """Return whether an argument in brackets is for a `ParamSpec`, which describes no value."""
+    is_list = isinstance(argument, tuple | list | ParamSpec)
+    return is_list or argument is ... or get_origin(argument) is Concatenate
 
 
 def has_variables(annotation: Any) -> bool:
@@ -101,5 +107,8 @@ def _list_bases(kind: type) -> Iterator[Base]:
             yield origin, get_args(base)
 
 
-def _annotated_names(kind: type) -> dict[str, Any]:
-    return annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
+def _annotated_names(kind: type) -> set[str]:
+    """Return the names that a class itself gives a type, also with `attrs.field(type=…)`."""
+    annotations = annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
+    attributes = vars(kind).get("__attrs_attrs__", ())
+    return {*annotations, *(one.name for one in attributes if not one.inherited)}

@@ -61,6 +61,7 @@ class Place:
         opened: the aliases, generic classes and type variables around it.
         namespace: has the names that stand in quotes.
         holder: the kind for which `Self` stands, inside a stored class.
+        was_unread: whether raft-http 0.13 has not looked here (`unread`).
     """
 
     in_model: bool = False
@@ -69,6 +70,7 @@ class Place:
     opened: tuple[Opened, ...] = ()
     namespace: dict[str, Any] = field(default_factory=dict[str, Any])
     holder: Any = None
+    was_unread: bool = False
 
     def bind(self, generic: Any, args: Sequence[Any] | None, form: str = "") -> Variables:
         """Return the type variables of a class or an alias that stands here.
@@ -85,8 +87,8 @@ class Place:
             if variable in given:
                 variables[variable] = self._argument(given[variable], form)
             elif has_default(variable) and not self.count_opened(variable):  # as in `[T = Box]`
-                inner = self.entered(variable, dict(variables), None)
-                inner = replace(inner, namespace=namespace_of(generic))
+                inner = replace(self, namespace=namespace_of(generic))
+                inner = inner.in_variable(variable, dict(variables))
                 variables[variable] = inner.default_of(variable)
         return variables
 
@@ -111,6 +113,13 @@ class Place:
             variables = place.bind(base, args or None, form)
             place = replace(place, variables=variables, namespace=namespace_of(base))
         return place
+
+    def in_variable(self, variable: Any, variables: Variables) -> Place:
+        """Return the place of the bound and the default of a type variable."""
+        place = self.entered(variable, variables, None)
+        if variable.__module__ == "typing":  # it is declared in the brackets of its user
+            return place
+        return replace(place, namespace=namespace_of(variable))
 
     def entered(self, origin: Any, variables: Variables, kind: Any) -> Place:
         """Return the place inside an alias or a generic class."""

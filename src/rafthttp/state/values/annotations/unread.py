@@ -5,7 +5,7 @@ unchanged class must fit it. Its values stay as they were stored, even if they l
 """
 
 import copy
-from collections.abc import Iterable
+from collections import defaultdict
 from typing import Any, Final, get_origin
 
 from rafthttp.state.values.annotations.aliases import unwrapped
@@ -19,7 +19,8 @@ from rafthttp.state.values.annotations.kinds import (
     UnionKind,
     present_kind,
 )
-from rafthttp.state.values.annotations.nested_kinds import ClassKind
+from rafthttp.state.values.annotations.places import Place
+from rafthttp.state.values.sentinels import SentinelClass
 
 UNREAD: Final = "unread"
 """A further alternative in the shape of such a kind. It is never stored."""
@@ -45,16 +46,26 @@ def shape_with_unread(kind: Kind, names: Names) -> Shape:
     return [*whole.shape(names), [UNREAD]] if whole.was_unread else whole.shape(names)
 
 
-def find_named_classes(kinds: Iterable[Kind]) -> set[type]:
-    """Return the classes that some kinds name, also through the fields of other classes."""
-    waiting = list(kinds)
-    seen: set[Kind] = set()
-    for kind in waiting:
-        if kind not in seen:
-            seen.add(kind)
-            waiting += kind.parts
-            waiting += kind.fields.values() if isinstance(kind, ClassKind) else ()
-    return {kind.kind for kind in seen if isinstance(kind, ClassKind)}
+class Namings:
+    """Records which classes the annotations name in the places that those releases have read."""
+
+    def __init__(self) -> None:
+        self._by_holder: defaultdict[type | None, set[type]] = defaultdict(set)
+        """Under None are those that stand in no stored class."""
+
+    def add(self, kind: type, place: Place) -> None:
+        """Note that an annotation names a class."""
+        if not place.was_unread and not isinstance(kind, SentinelClass):
+            self._by_holder[None if place.holder is None else place.holder.kind].add(kind)
+
+    def find_read_classes(self) -> set[type]:
+        """Return the classes that those releases have found."""
+        found: set[type] = set()
+        waiting = set(self._by_holder[None])
+        while waiting:
+            found.add(kind := waiting.pop())
+            waiting |= self._by_holder[kind] - found
+        return found
 
 
 def may_begin_with_none(annotation: Any, kind: Kind) -> bool:

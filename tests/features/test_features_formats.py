@@ -144,7 +144,12 @@ def test_a_snapshot_of_version_6_is_restored():
             queues.PutBatch([queues.Put("q", b"b", -1, 2, None, "k", 3, True)]),
             ["putbatch", [["put", "q", b"b", -1, 2, None, "k", 3, True]]],
         ),
+        (
+            queues.PutNewValues("q", b"b", -1, 2, None, "k", 3, True, "t"),
+            ["putnewvalues", "q", b"b", -1, 2, None, "k", 3, True, "t"],
+        ),
         (queues.Publish("t", b"b"), ["publish", "t", b"b"]),
+        (queues.PublishNewValues("t", b"b"), ["publishnewvalues", "t", b"b"]),
         (queues.Purge("q", True), ["purge", "q", True]),
         (queues.Revive("q", [1]), ["revive", "q", [1]]),
         (queues.Limit("q", 1), ["limit", "q", 1]),

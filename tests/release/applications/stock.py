@@ -1,13 +1,14 @@
 """A stock with annotations that raft-http 0.13 takes for `Any`, and with values that it lacks.
 
-As a program, it is a client that prints the prices.
+As a program, it is a client. It prints the prices, or tries the new values that it is given.
 """
 
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, TypedDict
 
-from rafthttp import Client, StateMachine, command, query
+from rafthttp import Client, StateMachine, VersionError, command, query
 
 KEEP = sentinel("KEEP")
 
@@ -62,6 +63,25 @@ class Stock(StateMachine):
         return self.prices
 
 
+def try_new_value(client, name):
+    try:
+        match name:
+            case "item":
+                client.call(Stock.store, [Item(1)])
+            case "sentinel":
+                client.call(Stock.update, KEEP)
+            case "frozendict":
+                client.call(Stock.set_prices, frozendict(tea=2))
+            case "task":
+                client.enqueue("reorder", KEEP)
+            case "broadcast":
+                client.publish("prices", frozendict(tea=2))
+    except VersionError:
+        return "not yet"
+    return "done"
+
+
 if __name__ == "__main__":
     with Client(timeout=60) as client:
-        print("answer", client.call(Stock.list_prices))
+        answers = [try_new_value(client, name) for name in sys.argv[1:]]
+        print("answer", answers or client.call(Stock.list_prices))

@@ -1,11 +1,22 @@
 """A member of `stock`."""
 
 from serving import serve
-from stock import Item, Stock
+from stock import KEEP, Item, Row, Stock
 
 from rafthttp import Node, VersionError
 
 node = Node(Stock, timeout=60)
+
+
+@node.task
+async def restock(row: Row) -> None: ...
+
+
+MESSAGES = {
+    "task": lambda: node.enqueue("reorder", frozendict(tea=2)),
+    "task with an item": lambda: node.enqueue(restock, [Item(1)], delay=60),
+    "broadcast": lambda: node.publish("limits", KEEP),
+}
 
 CALLS = {
     "item": (Stock.store, [Item(1)]),
@@ -19,9 +30,9 @@ CALLS = {
 
 async def call(name):
     try:
-        if name == "task":
-            await node.enqueue("restock", frozendict(tea=2))
-            return "enqueued"
+        if name in MESSAGES:
+            await MESSAGES[name]()
+            return "sent"
         return repr(await node.call(*CALLS[name]))
     except VersionError:
         return "not yet"

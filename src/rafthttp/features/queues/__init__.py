@@ -17,7 +17,7 @@ docs/internals/recipes.md.
 - The body of a message: `arguments` and `broadcast_values`.
 - Messages that outlast a release of the application. Skip these unless you work on releases.
     - What a writer adds: `parts`, `task_versions`, `broadcast_versions` and `retyped_parts`.
-    - Which writers a member admits: `writer_checks`.
+    - Which writers a member admits: `writer_checks` and `new_values`.
     - How a reader converts or refuses: `earlier_arguments`, `mark_ages`, `moved_values`,
       `converted_arguments` and `replaced_enums`.
     - What a trial checks, and what the cluster records: `waiting_tasks`, `declared_tasks` and

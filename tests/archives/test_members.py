@@ -173,7 +173,7 @@ UNREAD_EDITS = [
         },
     ),
     (
-        r"has a mark in the NewType Fee, .* active already, delete the mark",
+        r"has a mark in the NewType Fee, .* delete the mark",
         {"Annotated[int, Was(int, convert=abs, version=2)]": "int"},
     ),
     (r"the field notes of Office names 'Note', .* write Any in its", {'list["Note"]': "list[Any]"}),

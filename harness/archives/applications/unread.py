@@ -3,6 +3,7 @@
 The part `euros` chooses version 2, whose mark has converted only the top level of a budget.
 """
 
+import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from decimal import Decimal
@@ -19,6 +20,7 @@ from harness.archives.applications.common import (
 )
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, StateMachine, Was, command
+from rafthttp.raft import Raft
 
 
 def to_euros(cents):
@@ -64,8 +66,14 @@ class Office(StateMachine):
 
 
 @asynccontextmanager
-async def open_data(_actions):
+async def open_data(actions):
     await restore_if_lost()
+    if "take_no_snapshot" in actions:
+
+        async def never(*_, **__):
+            await asyncio.Event().wait()
+
+        Raft.snapshot = never
     async with serving(Node(Office, data_dir=DATA, timeout=TIMEOUT_SECONDS)) as node:
         yield Opened(node)
 
@@ -79,6 +87,9 @@ class Opened(InProcess):
             return (await self.node.read()).plans[0].budget["rent"] == Decimal("1.5")
 
         await eventually(has_euros, "version 2 is active")
+
+    async def take_no_snapshot(self):
+        assert len(list(DATA.glob("snapshots/0*"))) == 1, "only that of version 1"
 
     async def read(self):
         office = await self.node.read()

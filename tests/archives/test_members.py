@@ -189,10 +189,11 @@ def test_the_edits_for_refused_annotations_open_each_value_as_it_was_stored(has_
     if not has_data:
         folder.remove_data()
     edits = {"import Annotated,": "import Annotated, Any,"}
+    refusal = folder.read_refusal()
     for advice, edit in UNREAD_EDITS:
-        assert re.search(advice, folder.read_refusal())
+        assert re.search(advice, refusal)
         edits |= edit
-        folder.edit("unread", edits)
+    folder.edit("unread", edits)
     assert check_goes_on(folder, expected) == 1
 
 

@@ -102,7 +102,8 @@ NESTINGS = {
         "Sub_N[str]",
         "Sub_N(inner(), '')",
         "T_N = TypeVar('T_N')\n@dataclass\nclass Box_N(Generic[T_N]):\n    content: T_N\n"
-        "@dataclass\nclass Sub_N(Box_N[INNER], Generic[T_N]):\n    label: T_N",
+        "type Given_N = INNER\n"  # `Generic` would miss the variables of a bare alias in it
+        "@dataclass\nclass Sub_N(Box_N[Given_N], Generic[T_N]):\n    label: T_N",
     ),
     "generic base of a struct": Nesting(
         "Sub_N",

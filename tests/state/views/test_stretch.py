@@ -3,10 +3,14 @@
 import asyncio
 import contextvars
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Annotated
 
+import anyio
 import httpx
 import pytest
+from asgiref.sync import sync_to_async
 from fastapi import Depends, FastAPI
 
 from harness.waiting import TIMEOUT_SECONDS
@@ -115,6 +119,32 @@ async def test_a_second_use_in_one_call_on_a_thread_raises(count_south):
         with pytest.raises(StateChangedError, match="call a query") as caught:
             await asyncio.to_thread(add_up)
         assert caught.value.outcome is Outcome.DEFINITE
+
+
+@pytest.mark.parametrize("pool", ["asgiref", "anyio", "no context"])
+async def test_a_call_ends_even_if_the_next_has_the_same_thread(pool):
+    loop = asyncio.get_running_loop()
+
+    def read_across_a_command():
+        state.count_south()
+        move_from_thread(node, loop)
+        state.count_south()
+
+    with ThreadPoolExecutor(1) as executor:
+        call = {
+            "asgiref": lambda function: sync_to_async(
+                function, thread_sensitive=False, executor=executor
+            )(),
+            "anyio": anyio.to_thread.run_sync,
+            "no context": partial(loop.run_in_executor, executor),
+        }[pool]
+        async with Node(Bins) as node:
+            state = node.state
+            for moved in (1, 2):
+                await node.call(Bins.move)
+                assert await call(lambda: state.bins["south"][0]) == moved
+            with pytest.raises(StateChangedError):
+                await call(read_across_a_command)
 
 
 async def test_each_call_on_a_thread_goes_on_even_if_its_caller_has_read_on_another():

@@ -8,7 +8,14 @@ import threading
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any, Final
+
+from rafthttp.interpreter.frames import callers, module_of, release_if_ended
+
+_POOLS: Final = ("concurrent.futures.thread", "asgiref.sync")
+"""A context may outlast their calls: `run_in_executor` gives a call no context of its own, and
+asgiref copies it back to the caller. So the end of a frame of these modules also ends a call."""
 
 
 class Stretch:
@@ -17,11 +24,13 @@ class Stretch:
     Attributes:
         key: stands for it in a dictionary, and is dead some time after its end.
         thread: the id of the thread on which it runs.
+        frame: of the pool's function that has made the call, if that is one of `_POOLS`.
     """
 
-    __slots__ = ("__weakref__", "key", "thread")
+    __slots__ = ("__weakref__", "frame", "key", "thread")
 
-    def __init__(self) -> None:
+    def __init__(self, frame: FrameType | None = None) -> None:
+        self.frame = frame
         self.key = weakref.ref(self)
         self.thread = threading.get_ident()
 
@@ -41,7 +50,7 @@ class _Steps(threading.local):
 _steps: Final = _Steps()
 
 _call: Final = ContextVar[Stretch]("rafthttp_stretch")
-"""The pools of asyncio, anyio and asgiref give each call a copy of its caller's context."""
+"""anyio and `asyncio.to_thread` give each call a copy of its caller's context."""
 
 
 def find_stretch() -> Stretch:
@@ -70,7 +79,13 @@ def run_in_stretch(stretch: Stretch, function: Callable[[], Any]) -> Any:
 
 def _find_call() -> Stretch:
     stretch = _call.get(None)
-    if stretch is None or stretch.thread != threading.get_ident():  # the caller's was copied
-        stretch = Stretch()
+    if stretch is None or not _is_running_here(stretch):
+        stretch = Stretch(next((one for one in callers() if module_of(one) in _POOLS), None))
         _call.set(stretch)
     return stretch
+
+
+def _is_running_here(call: Stretch) -> bool:
+    if call.thread != threading.get_ident():  # the caller's context was copied
+        return False
+    return call.frame is None or not release_if_ended(call.frame)

@@ -59,6 +59,13 @@ def test_a_base_has_the_version_of_the_earliest_class_that_derives_from_it():
     assert find_derived_versions(orders) == (2, 2)
 
 
+def test_the_earliest_class_is_chosen_by_its_version_and_not_by_its_oldest():
+    orders = declare("Orders")
+    declare("Shop", orders, version=3, oldest=1)
+    declare("Outlet", orders, version=2)
+    assert find_derived_versions(orders).version == 2
+
+
 def declare_orders():
     """Return a new base class with a command, as each release of a program has its own."""
 

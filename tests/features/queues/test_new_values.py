@@ -43,6 +43,11 @@ class Change:
     limit: int | KEEP = KEEP
 
 
+@dataclass
+class Ping:
+    pass
+
+
 type Row[T = Box[Item]] = list[T]
 
 
@@ -84,6 +89,7 @@ def test_a_task_is_held_back_if_its_signature_lacked_a_class(annotation, value, 
         (frozendict(), True),
         (Change(5), False),
         (Box(Item(1)), False),  # without annotations, 0.13 has written the same
+        ([Ping(), {"v": []}], False),  # no attributes, and the last bytes of a sentinel
         ([OrderedDict(), (), {"v": []}, Box([])], False),
     ],
 )

@@ -499,6 +499,12 @@ def test_a_command_is_named_although_two_runs_in_a_row_agree(judge):
     assert judge(SELDOM_DIFFERENT) == ([], SELDOM_DIFFERENT)
 
 
+def test_a_method_is_followed_if_its_name_is_met_before_its_class(judge):
+    # Only the argument of `same` shows the class. `Clock.now` reads the clock, `epoch` does not.
+    wrong, right = "self.keep(same(Clock()).now())", "self.keep(same(Clock()).epoch())"
+    assert judge([wrong, right]) == ([wrong], [wrong])
+
+
 def test_a_partial_as_a_factory_is_named_after_its_function(judge):
     judge(["self.objects.append(Checked())"])
     (line,) = find_mistakes(sys.modules["flow_shop"].Shop0)

@@ -194,6 +194,17 @@ def test_an_assignment_raises_in_a_command_and_works_outside(kind):
     assert cart.total == 0
 
 
+@pytest.mark.parametrize("kind", [Model, MutableSlotted])
+def test_a_command_may_assign_to_a_field_beside_a_cached_property(kind):
+    class Shop(shop_of(kind)):
+        @command
+        def replace(self, prices: list[int]) -> int:
+            self.cart.prices = prices
+            return self.cart.total
+
+    assert Members(Shop).call(Shop.replace, [5, 95]) == 5 + 95
+
+
 @pytest.mark.parametrize("kind", [Plain, Model, MutableSlotted])
 def test_an_assignment_of_the_earlier_version_replays_as_it_ran(kind):
     shop = shop_of(kind)

@@ -124,6 +124,11 @@ def test_a_lowered_oldest_does_not_suffice_but_trust_does(release):
     assert find_refusal(old, release(BUILD, NOTE, options="trusted=True")) is None
 
 
+def test_a_check_of_the_version_counts_only_in_a_release_that_raises_it(release):
+    # Both have version 1, so the check cannot tell the entries of one from those of the other.
+    assert "can fill the new Line.note" in find_refusal(release(GUARDED), release(GUARDED, NOTE))
+
+
 def test_the_new_program_neither_writes_nor_applies_a_call_of_the_old_one(release):
     old, new = release(BUILD), release(BUILD, NOTE)
     members = Members(old)

@@ -6,6 +6,7 @@ import sys
 from contextlib import nullcontext
 
 import pytest
+from msgspec import msgpack
 
 from harness.state.typed_members import Members
 from rafthttp.features.cluster_state import ClusterState
@@ -16,6 +17,7 @@ SOURCE = """
 import json
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, NotRequired, TypedDict
+from msgspec import msgpack
 from rafthttp import Removed, StateMachine, command
 
 @dataclass
@@ -178,6 +180,7 @@ SET = "setattr(self.customers[50], text, '5')"
         ("self.customers[50] = Customer(**text[0]['new'])", [{"new": {"fax": "5"}}]),
         ("self.customers[50] = Customer(**json.loads(text))", ' {"fax": "5"}'),
         ("self.customers[50] = Customer(**json.loads(text))", b'{"fax": "5"}'),
+        ("self.customers[50] = Customer(**msgpack.decode(text))", msgpack.encode({"fax": "5"})),
         ("self.cards[50].update(text)", {"pin": "5"}),
     ],
 )

@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from typing import Annotated
 
@@ -200,6 +201,27 @@ async def test_on_another_loop_only_an_await_lets_a_view_go_on():
 
         state = node.state
         assert await asyncio.to_thread(asyncio.run, read()) == 1
+
+
+async def test_a_view_goes_on_although_an_earlier_loop_has_stopped_right_after_a_read():
+    async with Node(Bins) as node:
+        loop = asyncio.get_running_loop()
+
+        async def read_around_a_command():
+            before = state.count_south()
+            move_from_thread(node, loop)
+            await asyncio.sleep(0)
+            return before, state.count_south()
+
+        def run_two_loops():
+            with closing(asyncio.new_event_loop()) as earlier:
+                earlier.call_soon(state.count_south)
+                earlier.stop()  # so it runs only the read, and nothing that the read schedules
+                earlier.run_forever()
+            return asyncio.run(read_around_a_command())
+
+        state = node.state
+        assert await asyncio.to_thread(run_two_loops) == (0, 1)
 
 
 async def test_dependencies_of_fastapi_share_a_view_while_commands_run_between_them():

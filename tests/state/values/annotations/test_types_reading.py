@@ -77,6 +77,8 @@ type Budget = dict[str, Budget | int]
 type Notes = dict[str, Notes | int | str]
 type Texts = dict[str, Texts | str]
 type Euros = dict[str, Euros | Decimal]
+type Budgets = list[Budgets | Budget]
+type Notebooks = list[Notebooks | Notes]
 type Tree[T] = list[Tree[T] | T]
 type Wrapped[T] = Tree[T]
 type Endless[T] = list[Endless[list[T]]]
@@ -339,3 +341,13 @@ def test_a_recursive_alias_may_grow_and_its_new_values_wait_for_the_activation(o
     members.activate()
     members.call(grown.put, {"a": {"b": "text"}})
     assert members.first.state.values == [{"a": {"b": 1}}, {"a": {"b": "text"}}]
+
+
+def test_a_recursive_alias_within_another_still_names_itself_during_a_rollout():
+    members = Members(store_of(Budgets))
+    grown = store_of(Notebooks)
+    members.deploy(grown)
+    members.call(grown.put, [[{"a": {"b": 1}}]])
+    with pytest.raises(VersionError, match="is new"):  # `Budget` has no text, at any level
+        members.call(grown.put, [[{"a": {"b": "text"}}]])
+    assert members.first.state.values == [[[{"a": {"b": 1}}]]]

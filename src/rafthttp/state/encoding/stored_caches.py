@@ -97,9 +97,10 @@ def _note(holder: object, name: str) -> None:
 
 
 def _find_values(holder: object, name: str) -> dict[str, Any]:
-    """Return the attributes of an object, without a cached value of another origin.
+    """Return the `__dict__` of an object, and remove a cached value that must not be read.
 
-    A copy of an object has the values of the original, and nothing has noted those.
+    If `Filled.is_exclusive`, that is any value that the running command or query has not computed.
+    For example, a copy of an object has the cached values of the original.
     """
     values: dict[str, Any] = getattr(holder, "__dict__", {})
     filled = filled_now.get()

@@ -25,7 +25,7 @@ from rafthttp.state.values.resets import resettable
 
 
 def explain_filling(fit: Comparison, version: int, oldest: int) -> str | None:
-    """Return the refusal of a program whose active commands fill other attributes, or None."""
+    """Return the refusal if a new or renamed attribute changes an active command, or None."""
     for kind, name, effect in chain(_list_added(fit), _list_renamed(fit)):
         filling = FillingCommands(fit, kind)
         for command in filling.find(name):

@@ -73,7 +73,7 @@ class Place:
     was_unread: bool = False
 
     def bind(self, generic: Any, args: Sequence[Any] | None, form: str = "") -> Variables:
-        """Return the type variables of a class or an alias that stands here.
+        """Return what the type variables stand for in a class or an alias that is named here.
 
         Args:
             generic: the class or the alias.

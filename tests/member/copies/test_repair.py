@@ -372,6 +372,7 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
 ):
     async with TypedNodes(tmp_path, release()) as nodes:
         number, canary = await differing_canary(nodes)
+        assert "no writes from that state, and earlier reads may have come from it" in caplog.text
         taken = snapshot_index(canary)
         await nodes.stop(number)
         canary = await nodes.start(number, release(9))

@@ -37,13 +37,14 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Annotated, ClassVar, NamedTuple, TypedDict
 from uuid import UUID, uuid4
 
-import attrs, msgspec, pydantic
+import attrs, msgspec, pydantic, structlog
 from django.utils import timezone
 
 import flow_helpers
 from rafthttp import StateMachine, command
 
 log = logging.getLogger("shop")
+events = structlog.get_logger()
 DICE = random.Random()
 
 class Draft(pydantic.BaseModel):
@@ -254,6 +255,9 @@ class Base(StateMachine):
 
     def get(self):
         return time.time()
+
+    def today(self):
+        return self.entry.time.date()
 """
 
 CLASS = """
@@ -518,6 +522,33 @@ def test_a_clock_within_a_factory_is_named_at_the_call_of_its_class(judge):
     last_line = len(Path(shop.__file__).read_text().splitlines())
     assert line.startswith(f"{shop.__file__}:{last_line}: ")
     assert " uses uuid4() through the default_factory of Student.id," in line
+
+
+def test_the_clock_of_any_datetime_is_named_but_no_method_of_the_application(judge):
+    wrong = [
+        "self.keep(self.entry.time.now())",
+        "self.keep(self.entry.time.today())",
+        "self.keep(datetime(2020, 1, 1).now())",
+        "at = self.entry.time + timedelta(days=1)\nself.keep(at.now(UTC))",
+    ]
+    assert judge([*wrong, "self.keep(same(self).today())"]) == (wrong, wrong)
+
+
+def test_a_refusal_names_the_attribute_whose_class_is_only_assumed(judge):
+    judge(["self.keep(same(self).age)"])
+    shop = sys.modules["flow_shop"]
+    (line,) = find_mistakes(shop.Shop0)
+    last_line = len(Path(shop.__file__).read_text().splitlines())
+    assert f" assumes that same(self).age at {shop.__file__}:{last_line} is Ticket.age," in line
+
+
+def test_a_logger_that_comes_from_another_may_get_a_clock(judge):
+    right = [
+        "events.bind(a=1).info('sold', at=time.time())",
+        "own = events.bind(at=time.time())\nown = own.bind(a=1)\nown.info('sold', id=uuid4())",
+    ]
+    wrong = ["own = log\nown = same(own)\nown.info('%s', time.time())"]
+    assert judge(right + wrong) == ([], wrong)
 
 
 def test_a_stopwatch_gets_advice_that_can_measure_a_duration():

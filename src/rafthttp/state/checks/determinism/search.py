@@ -15,10 +15,11 @@ from rafthttp.state.checks.determinism.objects import (
     class_of,
     unpack,
 )
-from rafthttp.state.checks.determinism.sources import advice_for
+from rafthttp.state.checks.determinism.sources import FOR_TIME, advice_for
 from rafthttp.state.checks.determinism.uses import Use, list_uses
 from rafthttp.state.checks.functions import Functions
 from rafthttp.state.encoding.methods import Method
+from rafthttp.state.encoding.varying import OF_DATES
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.source.names import UNKNOWN, is_class, is_module
 from rafthttp.state.values.annotations.declared import list_fields
@@ -37,14 +38,20 @@ class Cause(NamedTuple):
 
 
 class _Origin(NamedTuple):
-    """The expression that names an object. `kind` and `field` are those of a default factory."""
+    """The expression that names an object. `kind` and `field` are those of a default factory.
+
+    `assumption` names the attribute that has led here, if its object's class is only assumed.
+    """
 
     text: str
     place: str
     kind: type | None = None
     field: str = ""
+    assumption: str = ""
 
     def describe(self, advice: str) -> Cause:
+        if self.assumption:
+            advice = f"{advice}. {self.assumption}"
         if self.kind is None:
             return Cause(self.text, self.place, advice)
         name = self.kind.__name__
@@ -63,7 +70,8 @@ class _Search:
     """The search for one command.
 
     If the source does not show the class of an object, its attribute stands for each method with
-    that name: in the classes of the state, and in those whose objects the command has named.
+    that name: in the classes of the state, and in those whose objects the command has named. If
+    none of them has a method such as `now`, that is the method of a `datetime`.
     """
 
     def __init__(self, machine: type[StateMachine], functions: Functions) -> None:
@@ -75,11 +83,16 @@ class _Search:
         self._seen_factories: set[tuple[type, str, str]] = set()
         self._classes = list(machine._define().table.names)
         self._attributes: dict[str, _Origin] = {}
+        self._calls_on_dates: list[tuple[str, _Origin]] = []
+        """Those such as `at.now()`, if the source does not show the class of `at`."""
 
     def run(self, method: Method) -> list[Cause]:
         self._name(Bound(method.signature.decorated, Instance(self._machine)), _Origin("", ""))
         while self._waiting:
             self._examine(*self._waiting.popleft())
+        for name, origin in self._calls_on_dates:
+            if not any(_has_method(kind, name) for kind in self._classes):
+                self._causes.append(origin.describe(FOR_TIME))
         return self._causes
 
     def _examine(self, objects: Objects, caller: _Origin) -> None:
@@ -106,6 +119,8 @@ class _Search:
                 found = holder
             elif found is UNKNOWN and not _is_namespace(holder):
                 self._add_attribute(node.attr, origin)
+                if call is not None and node.attr in OF_DATES:
+                    self._calls_on_dates.append((node.attr, origin))
         if call is None:
             is_source = advice_for(found, None) is not None  # the attribute has been judged
             if use.role == "value" or not (_is_namespace(found) or is_source):
@@ -152,7 +167,7 @@ class _Search:
             key = (kind, name, origin.place)
             if key not in self._seen_factories and set(field.keywords).isdisjoint(passed):
                 self._seen_factories.add(key)
-                self._name(field.factory, _Origin("", origin.place, kind, name), 0)
+                self._name(field.factory, origin._replace(text="", kind=kind, field=name), 0)
 
     def _add_object(self, value: Any, origin: _Origin) -> None:
         """Note that an object may get into any variable."""
@@ -174,10 +189,16 @@ class _Search:
 
     def _name_method(self, kind: type, name: str, origin: _Origin) -> None:
         # A query may read the clock, and often has the name of a dictionary's method.
-        if kind is not self._machine or name not in _OF_CONTAINERS:
-            method = attribute_of(Instance(kind), name)
-            if type(method) in (Bound, FunctionType):
-                self._name(method, origin)
+        if _has_method(kind, name) and not (kind is self._machine and name in _OF_CONTAINERS):
+            assumption = origin.assumption or (
+                f"The check assumes that {origin.text:.200} at {origin.place} is"
+                f" {kind.__name__}.{name}, because the source does not show the object's class"
+            )
+            self._name(attribute_of(Instance(kind), name), origin._replace(assumption=assumption))
+
+
+def _has_method(kind: type, name: str) -> bool:
+    return type(attribute_of(Instance(kind), name)) in (Bound, FunctionType)
 
 
 def _is_namespace(value: Any) -> bool:

@@ -12,6 +12,8 @@ from rafthttp.state.checks.determinism.objects import Objects, class_of
 _LOG_METHODS: Final = frozenset(
     {"debug", "info", "warning", "warn", "error", "exception", "critical", "log"}
 )
+_DERIVING_METHODS: Final = frozenset({"bind", "new", "unbind", "try_unbind", "opt", "getChild"})
+"""These methods of a logger return another logger."""
 _LOG_PACKAGES: Final = ("structlog", "loguru")
 _STOPWATCHES: Final = (time.perf_counter, time.perf_counter_ns)
 _NEVER_RUN: Final = ("annotation", "returns", "type_params")
@@ -87,12 +89,31 @@ def _list_parts_of_call(call: ast.Call, objects: Objects) -> list[tuple[ast.AST,
 
 
 def _is_logging(call: ast.Call, objects: Objects) -> bool:
-    if not isinstance(call.func, ast.Attribute) or call.func.attr not in _LOG_METHODS:
-        return False
-    holder = objects.find(call.func.value)
-    kind = class_of(holder)
+    match call.func:
+        case ast.Attribute(value=holder, attr=name) if name in _LOG_METHODS | _DERIVING_METHODS:
+            return _is_logger(holder, objects)
+    return False
+
+
+def _is_logger(node: ast.expr, objects: Objects, variables: tuple[str, ...] = ()) -> bool:
+    """Return whether an expression is a logger, provided that some local variables are."""
+    function = objects.function
+    match node:
+        case ast.Call(func=ast.Attribute(value=parent, attr=name)) if name in _DERIVING_METHODS:
+            return _is_logger(parent, objects, variables)
+        case ast.Name(id=name) if node not in function.outer_uses:
+            values = [
+                one.value
+                for one in function.nodes
+                if isinstance(one, ast.Assign) and getattr(one.targets[0], "id", None) == name
+            ]
+            if len(values) == function.local_names.count(name):  # it gets no other value
+                assumed = (*variables, name)
+                return name in variables or all(_is_logger(one, objects, assumed) for one in values)
+    found = objects.find(node)
+    kind = class_of(found)
     return (
-        holder is logging
+        found is logging
         or issubclass(kind, logging.Logger | logging.LoggerAdapter)
         or kind.__module__.partition(".")[0] in _LOG_PACKAGES
     )

@@ -5,11 +5,13 @@ import itertools
 import sys
 
 import pytest
+from msgspec.structs import replace
 
 from harness.state.typed_members import Members
 from rafthttp import ReplicaFailedError
 from rafthttp.kv.state import KeyValues
 from rafthttp.state.encoding.schema import sources_differ
+from rafthttp.state.replica.rules import ExactRules
 
 MODELS = """
 from dataclasses import dataclass
@@ -236,6 +238,24 @@ IN_MIXIN = [
     ("class Shop(", "class Base:\n    def fee(self): return 0\n\nclass Shop(Base, "),
     ("with_tax()\n", "with_tax() + self.fee()\n"),
 ]
+DISPATCH = """
+import functools
+RATE = 1
+
+@functools.singledispatch
+def fee(price): return 0
+
+@fee.register
+def _(price: int): return price * RATE
+"""
+VARIANT = [("LIMIT = 5", f"LIMIT = 5{DISPATCH}"), ("price=price", "price=fee(price)")]
+EDITED_VARIANT = [("price * RATE", "price + RATE")]
+NEW_VARIANT = [("def order", "@fee.register(bool)\ndef of_flag(price): return 9\ndef order")]
+METHOD_VARIANT = [
+    ("LIMIT = 5", "import functools\nLIMIT = 5"),
+    ("    def check", "    @functools.singledispatchmethod\n    def check"),
+    ("< LIMIT\n", "< LIMIT\n    @check.register\n    def _(self, price: int): assert price < 7\n"),
+]
 
 # Each has the changes that both releases have, those of the second, and the piece to be named.
 FURTHER_CHANGES = {
@@ -311,6 +331,12 @@ FURTHER_CHANGES = {
         [("    def check", "    def fee(self): return 1\n    def check")],
         "fee",
     ),
+    "a variant": (VARIANT, EDITED_VARIANT, "fee"),
+    "the constant of a variant": (VARIANT, [("RATE = 1", "RATE = 2")], "RATE"),
+    "the type of a variant": (VARIANT, [("_(price: int", "_(price: float")], "fee"),
+    "the name of a variant": (VARIANT, [("def _(", "def of_number(")], None),
+    "a new variant": (VARIANT, NEW_VARIANT, "fee"),
+    "the variant of a method": (METHOD_VARIANT, [("< 7", "< 3")], "check"),
     "a second assignment": ([], [("LIMIT = 5", "LIMIT = 5\nLIMIT += 1")], "LIMIT"),
     "two helpers that swap their bodies": (
         TWO_HELPERS,
@@ -440,6 +466,28 @@ def test_members_tell_an_edit_from_the_same_code_and_from_code_without_source(re
     first, same, edited = (Members(release(*one)).first.fsm for one in ([], [], TAX))
     assert sources_differ(first.source, edited.source)
     assert not sources_differ(first.source, same.source, ":", "")
+
+
+def test_variants_are_no_edit_and_no_release_beside_what_0_13_has_recorded(release):
+    shop = release(*VARIANT)
+    fsm = Members(shop).first.fsm
+    definition = shop._define()
+    assert "RATE" not in [piece.name for piece in definition.pieces_as_written]
+    active = fsm.rules.of[""].fit.active
+    earlier = replace(active, sources=definition.pieces_as_written, reads_all=False)
+
+    rules = ExactRules(fsm.application, earlier, was_format_1=False, has_earlier_dumps=False)
+
+    assert rules.why_too_old is None
+    assert not rules.differ
+
+
+def test_members_tell_an_edited_variant_and_0_13_compares_the_rest(release):
+    first, edited = (
+        release(*VARIANT, *one)._define().compared_source for one in ([], EDITED_VARIANT)
+    )
+    assert sources_differ(first, edited)
+    assert first.split(":")[:2] == edited.split(":")[:2]
 
 
 def test_the_librarys_own_classes_are_not_checked():

@@ -58,6 +58,7 @@ FIRST_OUTLINE = ["74c33d8c6886cab3", ["items", "int", "items", "'a75b61"]]
 
 def as_of_0_13(description):
     """Put the checksums of 0.13 into the description of a gate or a shop."""
+    del description["reads_all"]
     if "last" in description["fields"]:
         description["sources"][0][1] = FIRST_CHECKSUM
         return

@@ -6,14 +6,16 @@ import os
 import sys
 import weakref
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from types import SimpleNamespace
+from typing import Annotated
 
 import pytest
 
 from harness.processes.program import Program
 from harness.state.typed_members import Members
 from harness.waiting import wait_until
-from rafthttp import Client, Node, StateMachine, cancel_task, command, query
+from rafthttp import Client, Node, Renamed, StateMachine, Was, cancel_task, command, query
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.testing import with_entry
 from rafthttp.testing.fixtures import raft_in_memory
@@ -141,6 +143,41 @@ def test_a_wrong_change_fails_the_test_although_the_exception_is_caught(run, cal
 def test_trusted_methods_and_a_cancellation_that_finds_nothing_fail_no_test(run):
     calls = [(Shop.order_trusted, "many"), (Shop.take_trusted,), (Shop.order, "1"), SEND]
     assert summary_of(lambda: run(*calls, (Shop.cancel, "another task", "many"))) == []
+
+
+@dataclass
+class Payment:
+    cents: Annotated[int, Renamed("amount"), Was(int, convert=lambda euros: euros * 100, version=2)]
+
+
+class Refund(Payment):
+    pass
+
+
+class Till(StateMachine):
+    version = 2
+    last: Payment | None = None
+
+    @command
+    def pay(self, is_refund: bool) -> None:
+        self.enqueue("book", Refund(7) if is_refund else Payment(7), delay=3600)
+
+
+@pytest.mark.parametrize("has_node", [pytest.param(True, marks=pytest.mark.slow), False])
+def test_a_class_that_the_task_does_not_name_fails_the_test(has_node):
+    node = Node(Till)
+
+    @node.task
+    async def book(payment: Payment) -> None: ...
+
+    def paying(is_refund):
+        if has_node:
+            return with_node(calling(Till.pay, is_refund), node=node)
+        return lambda: Till().pay(is_refund)
+
+    assert summary_of(paying(is_refund=False)) == []
+    with pytest.raises(pytest.fail.Exception, match=r"'book' .* never runs: .* name Refund in"):
+        summary_of(paying(is_refund=True))
 
 
 def test_a_copy_of_no_node_is_not_judged():

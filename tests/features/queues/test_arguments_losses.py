@@ -123,6 +123,11 @@ def test_a_broadcast_keeps_a_subclass_and_a_secret():
     assert build_value_reader(list[Payment | Transfer | Login])(body) == [TRANSFER, LOGIN]
 
 
+def test_a_subscriber_never_gets_a_subclass_as_its_base():
+    with pytest.raises(TypeError, match="no class Transfer"):
+        build_value_reader(Payment)(write_broadcast(TRANSFER))
+
+
 def test_a_subscriber_may_read_fewer_keys_than_were_published():
     body = write_broadcast({"cents": 5, "account": "12"})
     assert build_value_reader(Payment)(body) == Payment(cents=5)

@@ -107,3 +107,23 @@ def test_copies_agree_while_a_release_adds_a_field_with_the_class():
     members = Members(account, Later)
     members.call(account.charge, 90)
     assert agree(*members.members, members.replayed(Later))
+
+
+class Overdraft(LowBalance):
+    def __int__(self):
+        return -self.balance
+
+
+@pytest.mark.parametrize(
+    ("in_state", "cause"),
+    [(Overdraft, "would lose its own __int__"), (Owner, "the task has no class Overdraft")],
+)
+def test_a_message_waits_until_the_task_names_its_subclass(in_state, cause):
+    class Account(account_with(Overdraft)):
+        last: in_state | None = None
+
+    members = Members(Account)
+    members.call(Account.charge, 90)
+    with pytest.raises(TypeError, match=f"{cause}.*: name Overdraft in"):
+        read_tasks(members.first, LowBalance)
+    assert read_tasks(members.first, LowBalance | Overdraft) == [(Owner("ann"), [Overdraft(90)])]

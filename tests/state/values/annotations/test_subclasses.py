@@ -1,15 +1,17 @@
-"""An argument that would act differently as its annotated base class is refused at the caller."""
+"""An object becomes its annotated base class with all its fields and behaviour, or is refused."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
 import attrs
 import msgspec
+import pydantic.dataclasses
 import pytest
 from pydantic import BaseModel, field_validator
 
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, command, query
+from rafthttp import ResultUnavailableError, StateMachine, command, query
+from rafthttp.state.builtin.versions import READ_ANNOTATIONS_SINCE
 
 
 class Signed:
@@ -131,11 +133,14 @@ def test_the_refusal_names_the_place_inside_a_model():
         (AttrsPayment, attrs.define),
     ],
 )
-def test_a_subclass_that_only_adds_a_helper_is_converted(base, decorate):
+def test_a_subclass_that_only_adds_a_helper_and_a_repr_is_converted(base, decorate):
     @decorate
     class Form(base):
         def describe(self):
             return str(self.cents)
+
+        def __repr__(self):
+            return self.describe()
 
     members, till = start_till(base)
     with pytest.warns(UserWarning, match="Form arrives as a"):
@@ -227,6 +232,98 @@ def test_an_empty_subclass_that_no_code_names_is_converted():
     assert members.replayed().state.payments == [Payment(30)]
 
 
-def test_a_result_is_converted_as_in_the_entries_of_earlier_releases():
+def test_a_result_that_would_act_differently_is_converted_only_in_earlier_entries():
+    members = Members(Books, library_version=READ_ANNOTATIONS_SINCE - 1)
     with pytest.warns(UserWarning, match="Refund arrives as a Payment"):
-        assert Members(Books).call(Books.undo) == Payment(30)
+        assert members.call(Books.undo) == Payment(30)
+    members.activate()
+    with pytest.raises(ResultUnavailableError, match="would lose its own signed"):
+        members.call(Books.undo)
+
+
+@dataclass
+class Fee:
+    cents: int = 0
+
+
+@dataclass(slots=True)
+class SlottedFee:
+    cents: int = 0
+
+
+@attrs.define(slots=False)
+class AttrsFee:
+    cents: int = 0
+
+
+class StructFee(msgspec.Struct):
+    cents: int = 0
+
+
+class ModelFee(BaseModel):
+    cents: int = 0
+
+
+@pytest.mark.parametrize(
+    ("base", "decorate"),
+    [
+        (Fee, dataclass(slots=True)),
+        (Fee, attrs.define),
+        (Fee, pydantic.dataclasses.dataclass(slots=True)),
+        (SlottedFee, dataclass),
+        (SlottedFee, dataclass(slots=True)),
+        (SlottedFee, attrs.define(slots=False)),
+        (AttrsFee, attrs.define),
+        (AttrsFee, dataclass(slots=True)),
+        (AttrsPayment, attrs.define(slots=False)),
+        (StructFee, lambda kind: kind),
+        (ModelFee, lambda kind: kind),
+    ],
+)
+def test_a_field_arrives_wherever_the_subclass_keeps_it(base, decorate):
+    @decorate
+    class Form(base):
+        cents: int = 5
+
+    members, till = start_till(base)
+    with pytest.warns(UserWarning, match=r"Form arrives as a \w+, because"):
+        members.call(till.book, Form(cents=30))
+    assert members.first.state.booked == [base(cents=30)]
+
+
+def test_a_field_arrives_that_only_the_subclass_holds_as_a_constant():
+    @dataclass
+    class Form(Fee):
+        cents: int = field(default=30, init=False)
+
+    members, till = start_till(Fee)
+    with pytest.warns(UserWarning, match="Form arrives as a"):
+        members.call(till.book, Form())
+    assert members.first.state.booked == [Fee(30)]
+
+
+def test_a_property_in_the_place_of_a_field_is_refused():
+    class Form(Payment):
+        cents = property(lambda _: 30, lambda _, __: None)
+
+    members, till = start_till(Payment)
+    with pytest.raises(TypeError, match="would lose its own cents as"):
+        members.call(till.book, Form(30))
+
+
+def test_a_result_keeps_the_fields_in_its_slots_except_in_earlier_entries():
+    @dataclass(slots=True)
+    class Form(Fee):
+        pass
+
+    class Till(StateMachine):
+        @command
+        def quote(self) -> Fee:
+            return Form(30)
+
+    members = Members(Till, library_version=READ_ANNOTATIONS_SINCE - 1)
+    with pytest.warns(UserWarning, match="without cents"):
+        assert members.call(Till.quote) == Fee(0)
+    members.activate()
+    with pytest.warns(UserWarning, match="Form arrives as a Fee, because"):
+        assert members.call(Till.quote) == Fee(30)

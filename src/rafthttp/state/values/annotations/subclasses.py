@@ -46,11 +46,15 @@ def find_lost_behaviour(kind: type, base: type, users: tuple[Any, ...]) -> Loss 
 
 def _list_overrides(own: type, kind: type, base: type) -> Iterator[str]:
     """Yield the methods, properties and constants of `base` that a class above `kind` replaces."""
-    harmless = {*_OF_CONSTRUCTION, *list_fields(kind), *_list_validators(kind)}
+    harmless = {*_OF_CONSTRUCTION, "__repr__", *_list_validators(kind)}
+    fields = list_fields(kind)
     for name, item in vars(own).items():
         if name in harmless or inspect.getattr_static(kind, name) is not item:
             continue
-        if name.startswith("__") and name.endswith("__"):  # Python calls it, even if it is new
+        if name in fields:  # its value arrives, but a property would go on computing it
+            if isinstance(item, property):
+                yield name
+        elif name.startswith("__") and name.endswith("__"):  # Python calls it, even if it is new
             if _is_written_in(own, item):
                 yield name
         elif not _is_same(item, inspect.getattr_static(base, name, item)):

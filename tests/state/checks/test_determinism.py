@@ -545,6 +545,7 @@ def test_a_refusal_names_the_attribute_whose_class_is_only_assumed(judge):
 def test_a_logger_that_comes_from_another_may_get_a_clock(judge):
     right = [
         "events.bind(a=1).info('sold', at=time.time())",
+        "structlog.get_logger().info('sold', at=time.time())",
         "own = events.bind(at=time.time())\nown = own.bind(a=1)\nown.info('sold', id=uuid4())",
     ]
     wrong = ["own = log\nown = same(own)\nown.info('%s', time.time())"]

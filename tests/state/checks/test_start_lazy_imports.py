@@ -107,6 +107,20 @@ def test_an_import_whose_failure_the_command_expects_is_no_mistake(check):
     assert check("", body) == []
 
 
+@pytest.mark.parametrize(
+    ("body", "mistake_count"),
+    [
+        ("try:\n    absent.run()\nexcept ImportError:\n    pass", 0),
+        ("try:\n    if count:\n        import other_absent\nexcept Exception:\n    pass", 0),
+        ("with suppress(ImportError):\n    import other_absent", 0),
+        ("try:\n    absent.run()\nexcept KeyError:\n    pass", 1),
+        ("try:\n    pass\nexcept ImportError:\n    absent.run()", 1),
+    ],
+)
+def test_only_a_handler_that_catches_the_failure_excuses_an_import(check, body, mistake_count):
+    assert len(check("lazy import absent\nfrom contextlib import suppress", body)) == mistake_count
+
+
 def test_a_lazy_name_that_no_method_uses_stays_unloaded(check):
     assert check("lazy from late import helpers", "self.value = count") == []
     assert "late.helpers" not in sys.modules

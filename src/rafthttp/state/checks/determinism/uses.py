@@ -5,6 +5,7 @@ import logging
 import time
 import typing
 from collections.abc import Iterator
+from types import FunctionType
 from typing import Final, Literal, NamedTuple
 
 from rafthttp.state.checks.determinism.objects import Objects, class_of
@@ -101,6 +102,9 @@ def _is_logger(node: ast.expr, objects: Objects, variables: tuple[str, ...] = ()
     match node:
         case ast.Call(func=ast.Attribute(value=parent, attr=name)) if name in _DERIVING_METHODS:
             return _is_logger(parent, objects, variables)
+        case ast.Call() if type(getter := objects.find(node.func)) is FunctionType:
+            if getter.__module__.partition(".")[0] in _LOG_PACKAGES:  # such as `get_logger`
+                return True
         case ast.Name(id=name) if node not in function.outer_uses:
             values = [
                 one.value

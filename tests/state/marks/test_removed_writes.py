@@ -44,6 +44,7 @@ class Shop(StateMachine):
     customers: list[Customer]
     products: list[Product]
     cards: list[Card]
+    drafts: list[dict[str, str]]
     coupons: Annotated[dict[str, list[str]], {mark}]
 
     @command({options})
@@ -104,6 +105,19 @@ def list_faults(members, machine):
 def test_a_write_is_refused_with_its_command_and_its_part(release, statement, place):
     (fault,) = list_faults(Members(release(statement, 1)), release(statement, 2))
     assert fault.startswith(f"the command Shop.change() writes to {place}, which has the mark")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "self.customers.append(Customer(**self.drafts[0]))",
+        "draft = self.drafts.pop(); self.customers.append(Customer(**draft))",
+        "for key, value in self.drafts[0].items(): setattr(self.customers[0], key, value)",
+    ],
+)
+def test_a_command_that_takes_names_from_the_state_is_refused(release, statement):
+    faults = list_faults(Members(release(statement, 1)), release(statement, 2))
+    assert any("can fill Customer.fax, which has the mark Removed" in one for one in faults)
 
 
 @pytest.mark.parametrize(

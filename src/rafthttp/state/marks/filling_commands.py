@@ -120,7 +120,7 @@ class FillingCommands:
         """Return the commands that can give an attribute a value without spelling its name."""
         if issubclass(self._kind, dict):  # any dictionary may become a typed one
             return sorted(self.reaching)
-        unwritten = {Unwritten.ANY, Unwritten.DUMPED} if self._is_dumped(name) else {Unwritten.ANY}
+        unwritten = set(Unwritten) - (set() if self._is_dumped(name) else {Unwritten.DUMPED})
         commands: set[str] = set()
         for found in self._found:
             users = self.reaching.intersection(found.piece.commands)

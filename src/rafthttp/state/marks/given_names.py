@@ -24,9 +24,16 @@ _WITHOUT_OBJECTS: Final = frozenset({"dict", "enqueue", "format"})
 
 
 class Unwritten(Enum):
-    """Names that the source does not spell out: any at all, or those of a dumped object."""
+    """Names that the source does not spell out.
+
+    Attributes:
+        ANY: any at all.
+        STORED: any that the state has as data, as in `Order(**self.drafts[id])`.
+        DUMPED: those of a dumped object.
+    """
 
     ANY = auto()
+    STORED = auto()
     DUMPED = auto()
 
 
@@ -92,6 +99,13 @@ def _read(node: ast.AST, code: ast.AST, entered: frozenset[str]) -> Iterator[Giv
             parts += [*node.args, *_list_unpacked(node)]
         case ast.Call(func=ast.Attribute(value=holder, attr="copy" | "items" | "keys")):
             parts.append(holder)
+        case ast.Call(func=ast.Attribute(value=ast.Name(id="self"))):
+            yield Unwritten.ANY
+        case ast.Subscript(value=holder) | ast.Attribute(value=holder) | ast.Call(func=holder):
+            is_stored = Unwritten.STORED in _read(holder, code, entered)
+            yield Unwritten.STORED if is_stored else Unwritten.ANY
+        case ast.Name(id="self"):
+            yield Unwritten.STORED
         case ast.Name(id=name):
             parts += [] if name in entered else _list_origins(name, code)
             entered |= {name}

@@ -1,19 +1,30 @@
 """Find the commands whose source writes to a field or an attribute with the mark `Removed`.
 
 No snapshot keeps such a value. The start refuses what the source shows, and `WriteCheck` a write
-whose name a command gets as data.
+whose name comes with a call. No check could follow a name that comes from the state, so the start
+refuses such a command, too.
 """
 
 import ast
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from rafthttp.interpreter.containers import CHANGING_METHODS
 from rafthttp.state.marks.filling_commands import FillingCommands, is_version, list_keys
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.given_names import Unwritten
 from rafthttp.state.marks.stale_names import list_owners, list_uses
 from rafthttp.state.source.command_code import FoundPiece
 from rafthttp.state.values.annotations.names import FIELDS
+
+_WRITES: Final = (
+    "writes to {}, which has the mark Removed, so the value would be lost: delete that write. If"
+    " the name belongs to another object, write @command(trusted=True)"
+)
+_FILLS: Final = (
+    "can fill {}, which has the mark Removed, from stored data, and the value would be lost: pass"
+    " each attribute by its name. If those data never have that key, write @command(trusted=True)"
+)
 
 
 def find_removed_writes(fit: Fit) -> Iterator[str]:
@@ -35,21 +46,30 @@ def find_removed_writes(fit: Fit) -> Iterator[str]:
                 forms = {(one.name, one.checksum) for one in (found.piece, found.as_written)}
                 is_new = bool(active) and active.isdisjoint(forms)
                 if is_pending or is_new:
-                    commands = _list_writers(found, kind, name, filling)
-                    yield from _explain(fit, commands, found, fit.name_part(owner, name))
+                    part = fit.name_part(owner, name)
+                    if commands := _list_writers(found, kind, name, filling):
+                        yield from _explain(fit, commands, found, part, _WRITES)
+                    elif filling is not None:
+                        commands = _list_filling_from_state(found, filling)
+                        yield from _explain(fit, commands, found, part, _FILLS)
 
 
-def _explain(fit: Fit, commands: list[str], found: FoundPiece, part: str) -> Iterator[str]:
+def _explain(
+    fit: Fit, commands: list[str], found: FoundPiece, part: str, fault: str
+) -> Iterator[str]:
     """Yield the fault of each command that writes in a piece, unless it is removed or trusted."""
     for command in commands:
         signature = fit.definition.methods[command].signature
         if not (signature.is_removed or signature.is_trusted):
             where = "" if found.piece.name == command else f" in `{found.piece.name}`"
-            yield (
-                f"the command {signature.label} writes to {part}{where}, which has the mark"
-                " Removed, so the value would be lost: delete that write. If the name belongs to"
-                " another object, write @command(trusted=True)"
-            )
+            yield f"the command {signature.label} {fault.format(part + where)}"
+
+
+def _list_filling_from_state(found: FoundPiece, filling: FillingCommands) -> list[str]:
+    """Return the commands for which a piece takes the names of attributes from stored data."""
+    if Unwritten.STORED not in filling.list_names(found, _walk_unguarded(found.syntax)):
+        return []
+    return [command for command in found.piece.commands if command in filling.reaching]
 
 
 def _list_writers(

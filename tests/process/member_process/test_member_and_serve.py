@@ -57,7 +57,9 @@ def test_the_flags_outlive_a_reload_and_every_line_is_json(terminal, tmp_path):
     wait_until(lambda: set(tmp_path.glob("n1/snapshots/*")) - earlier, "a snapshot")
     for path in ("/raft/readyz", "/app1/raft/readyz", "/readyz", "/metrics"):
         terminal.ready("127.0.0.1:8101", path=path)
-    second = terminal.start("rafthttp member --listen 127.0.0.1:8101 --log-format json")
+    second = terminal.start(
+        "rafthttp member --listen 127.0.0.1:8101 --data-dir ~/n2 --log-format json"
+    )
     assert "cannot listen" in json.loads(read_refusal(second))["message"]
     server.stop()
     assert {json.loads(line)["node"] for line in server.output().splitlines()} == {"n1"}

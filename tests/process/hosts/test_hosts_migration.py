@@ -8,6 +8,7 @@ from harness.waiting import wait_until
 MIGRATING = {
     "import rafthttp\n": "from typing import Annotated\nimport rafthttp\n",
     "job_pids: list[int]\n": "job_pids: Annotated[list[int], rafthttp.Removed(dropped=True)]\n",
+    "        self.job_pids.append(pid)\n": "",
     "    # more methods\n": (
         "    version = 2\n\n"
         "    @rafthttp.migration(version=2)\n"

@@ -164,7 +164,8 @@ def test_rules_that_were_replaced_still_build_the_earlier_values():
     shop, classes = declare(2)
     before = attributes_of(classes)
     members = deploy(shop)
-    build = members.first.fsm.rules.of[""].checked(members.first.fsm.method(shop.build), shop.build)
+    fsm = members.first.fsm
+    build = fsm.rules.of[""].checked(fsm.method(shop.describe), shop.build)
     members.activate()
 
     assert build() == EARLIER
